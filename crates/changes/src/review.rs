@@ -140,7 +140,8 @@ pub fn at_reload<'a>(
         let sagas = Sagas { loaded: &old.workflows, wanted: new, others };
         let sagas = match sagas.find(app, FIRST_SEARCH).await {
             Some(findings) => findings,
-            None => Vec::from_iter(sagas.may_have_rename().then_some(SagaFinding::Unchecked)),
+            None if sagas.may_have_rename() => vec![SagaFinding::Unchecked],
+            None => Vec::new(),
         };
         let mut trials = Vec::new();
         for name in changed.into_iter().filter(|name| before.records.contains_key(*name)) {

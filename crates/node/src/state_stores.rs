@@ -239,9 +239,9 @@ impl Node {
         });
         let mut built =
             Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
-        built.notices.extend(is_shard.then(|| {
-            format!("{name} is a shard: it has only a part of the keys, and its sharded store may not find keys that are copied into it")
-        }));
+        if is_shard {
+            built.notices.push(format!("{name} is a shard: it has only a part of the keys, and its sharded store may not find keys that are copied into it"));
+        }
         let Some(found) = built.components.of::<StateComponent>().get(name) else {
             let what = format!("there is no state store called {name:?}");
             return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(

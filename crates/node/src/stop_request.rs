@@ -35,8 +35,10 @@ pub fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (read, mut write) = stream.into_split();
         let mut app_id = String::new();
-        let read = BufReader::new(read.take(ID_BYTES_MAX)).read_line(&mut app_id).await;
-        let Some(node) = node.upgrade().filter(|_| read.is_ok()) else { return };
+        if BufReader::new(read.take(ID_BYTES_MAX)).read_line(&mut app_id).await.is_err() {
+            return;
+        }
+        let Some(node) = node.upgrade() else { return };
         if node.end_apps(app_id.trim_end_matches('\n')) {
             // The client may be gone.
             drop(write.write_all(ENDING.as_bytes()).await);

@@ -22,6 +22,12 @@ pub(crate) struct Watched {
     listed: Vec<Reported>,
 }
 
+struct CheckedFiles {
+    findings: Vec<Issue>,
+    /// Whether documents were not checked, for errors of their own.
+    has_invalid_files: bool,
+}
+
 impl Node {
     /// Looks up the names in the files of `subject`, which are the apps that will be added. Each reload does so again.
     ///
@@ -33,7 +39,7 @@ impl Node {
         if self.feed().is_some() {
             return Ok(());
         }
-        let (findings, has_invalid_files) = self.check_files();
+        let CheckedFiles { findings, has_invalid_files } = self.check_files();
         // The start fails for those files, with a better message than that a name in them is missing.
         if has_invalid_files {
             return Ok(());
@@ -45,7 +51,7 @@ impl Node {
 
     /// The same before a reload. Returns the errors, each of which holds up the apps that read its file.
     pub(crate) fn check_before_reload(&self) -> Vec<Issue> {
-        let (findings, has_invalid_files) = self.check_files();
+        let CheckedFiles { findings, has_invalid_files } = self.check_files();
         let (errors, others): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|issue| issue.severity == Severity::Error);
         if !has_invalid_files {
@@ -55,8 +61,7 @@ impl Node {
         errors
     }
 
-    /// The findings, and whether documents are missing from them for errors of their own.
-    fn check_files(&self) -> (Vec<Issue>, bool) {
+    fn check_files(&self) -> CheckedFiles {
         let mut subject = self.watched().subject.clone();
         let strictness = self.settings.strictness;
         if strictness == Strictness::Strict && subject.extent == Extent::RunFile {
@@ -78,7 +83,7 @@ impl Node {
             system::sort(&mut findings);
             strictness.apply(&mut findings);
         }
-        (findings, files.has_errors())
+        CheckedFiles { findings, has_invalid_files: files.has_errors() }
     }
 
     /// Queues a notice for each finding that is new.

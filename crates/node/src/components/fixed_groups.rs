@@ -87,9 +87,10 @@ fn check_direct_exchange(
     let is_direct =
         component.type_name == RABBITMQ && component.literal("exchangeKind") == Some("direct");
     let pubsub = built.of::<PubsubComponent>().get(&component.head.name);
-    let Some(pubsub) = pubsub.filter(|pubsub| is_direct && pubsub.broker.is_external()) else {
+    let Some(pubsub) = pubsub else { return Ok(()) };
+    if !is_direct || !pubsub.broker.is_external() {
         return Ok(());
-    };
+    }
     for (topic, readers) in readers_by_topic(built, pubsub, app) {
         if let Some(reader) = readers.iter().find(|reader| *reader != APP) {
             let message = format!(
@@ -121,8 +122,10 @@ fn readers_by_topic(
         }
     };
     // A runtime without an app opens no declared subscription.
-    for subscription in built.subscriptions.iter().filter(|_| app.channel.is_some()) {
-        add(&subscription.pubsub_name, &subscription.topic, APP.to_owned());
+    if app.channel.is_some() {
+        for subscription in &built.subscriptions {
+            add(&subscription.pubsub_name, &subscription.topic, APP.to_owned());
+        }
     }
     for document in &built.workflows {
         for (number, (_, trigger)) in (1_usize..).zip(&document.triggers) {

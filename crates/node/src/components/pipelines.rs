@@ -16,7 +16,8 @@ pub(crate) fn of<'c>(
     app: &AppSettings,
 ) -> [(&'static str, &'c [Handler]); 2] {
     // A gateway has no app, and may share its configuration with one.
-    let before_app = configuration.app_http_pipeline.as_deref().filter(|_| app.gateway.is_none());
+    let before_app =
+        if app.gateway.is_some() { None } else { configuration.app_http_pipeline.as_deref() };
     [
         ("httpPipeline", configuration.http_pipeline.as_deref().unwrap_or_default()),
         (BEFORE_APP, before_app.unwrap_or_default()),

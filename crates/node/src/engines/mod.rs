@@ -298,7 +298,10 @@ impl Engines {
 
     /// The folder whose sockets give access to the data; `None` if the data is in memory or on another host.
     pub(super) fn shared_folder(&self) -> Option<&Path> {
-        self.folder.as_deref().filter(|_| !matches!(self.location, DataLocation::Host(_)))
+        match self.location {
+            DataLocation::Host(_) => None,
+            _ => self.folder.as_deref(),
+        }
     }
 
     /// The range of this process in the durable key space, where there is a folder.
@@ -389,7 +392,7 @@ impl Engines {
         let keeps_without_subscribers =
             backend != Backend::Memory || self.world.sandbox().is_some();
         let settings = BrokerSettings { keeps_without_subscribers, ..BrokerSettings::default() };
-        let peers = self.peers.as_ref().filter(|_| backend == Backend::Engine);
+        let peers = if backend == Backend::Engine { self.peers.as_ref() } else { None };
         let sender = self.home.sole_namespace().unwrap_or(DEFAULT_NAMESPACE);
         let grants = SenderGrants::new(space.whole(), sender);
         let broker = match peers.and_then(|peers| peers.for_brokers()) {

@@ -170,9 +170,11 @@ fn register(
     settings: &AppSettings,
     channel: Option<&Arc<AppChannel>>,
 ) -> Registration {
-    let named = settings.channel.as_ref().is_some_and(|channel| channel.port.is_some());
-    match channel.filter(|_| named) {
-        Some(channel) => directory.register(&settings.id, &settings.namespace, Arc::clone(channel)),
-        None => directory.register_without_port(&settings.id, &settings.namespace),
+    let has_port = settings.channel.as_ref().is_some_and(|channel| channel.port.is_some());
+    match channel {
+        Some(channel) if has_port => {
+            directory.register(&settings.id, &settings.namespace, Arc::clone(channel))
+        }
+        _ => directory.register_without_port(&settings.id, &settings.namespace),
     }
 }

@@ -172,7 +172,7 @@ impl<'a> BulkItem<'a> {
         let error = found.err().map(item_error);
         let item = found.ok().flatten();
         let metadata = item.map(response_metadata).unwrap_or_default();
-        let data = item.filter(|_| has_value).map(|item| EmbeddedValue::new(&item.data));
+        let data = if has_value { item.map(|item| EmbeddedValue::new(&item.data)) } else { None };
         Self { key, data, etag: item.map(|item| item.etag.as_str()), metadata, error }
     }
 }

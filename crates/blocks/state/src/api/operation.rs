@@ -587,7 +587,7 @@ impl StateStore<'_> {
 impl WriteOptions {
     /// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
     fn condition(self) -> (Option<String>, Concurrency) {
-        let etag = self.etag.filter(|_| self.concurrency != Some(Concurrency::LastWrite));
+        let etag = if self.concurrency == Some(Concurrency::LastWrite) { None } else { self.etag };
         (etag, self.concurrency.unwrap_or_default())
     }
 }

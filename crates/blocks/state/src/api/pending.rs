@@ -30,6 +30,14 @@ use tokio_util::sync::CancellationToken;
 /// How long a request that goes on in any case waits to learn of marks.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How a request has got past the marks of its keys.
+#[derive(Default)]
+pub(super) struct Passage {
+    /// The marks that must still be absent at its commit.
+    pub(super) absent_marks: Vec<Bytes>,
+    pub(super) has_waited: bool,
+}
+
 /// The marks, as the runtime of one app sees them.
 pub(crate) struct Marks {
     pub(crate) space: Space,
@@ -115,7 +123,7 @@ pub fn marks(
 #[must_use]
 pub fn marked_by(value: Bytes) -> String {
     let Mark { app_id, saga } = MARKS.decode(value).unwrap_or_default();
-    format!("the saga {saga} of {app}")
+    format!("the saga {saga} of {app_id}")
 }
 
 /// `None` for a key that is too long to be marked.
@@ -160,21 +168,20 @@ impl Pending {
         self.choice.get().is_some_and(|choice| choice == "wait")
     }
 
-    /// Fails, waits or goes on, as the request has chosen. Returns the marks that must stay absent for a commit in `space`, and
-    /// whether it has waited.
+    /// Fails, waits or goes on, as the request has chosen. `space` is where the store commits, if it is an embedded one.
     pub(super) async fn pass(
         &self,
         host: &Host,
         (store, space): (&str, Option<&Space>),
         physical: &[&str],
         deadline: Deadline,
-    ) -> Result<(Vec<Bytes>, bool), Fault> {
-        if let Some(other) =
-            self.choice.get().filter(|choice| self.yields() && !self.waits() && *choice != "fail")
+    ) -> Result<Passage, Fault> {
+        if let Some(other) = self.choice.get()
+            && !["fail", "wait", "proceed"].contains(&other.as_str())
         {
             return Err(malformed(&format!("onPending is fail, wait or proceed, not {other:?}")));
         }
-        let Some(marks) = host.part::<Marks>().get() else { return Ok(Default::default()) };
+        let Some(marks) = host.part::<Marks>().get() else { return Ok(Passage::default()) };
         let keys: Vec<_> =
             physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
         // It is named by its id, or as in the header of a step.
@@ -188,7 +195,7 @@ impl Pending {
             let found = marks.space.unless_unavailable(LOOKUP_TIMEOUT, marks.read(&keys)).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
             found.iter().flatten().find(is_foreign).map(|mark| self.seen.set(mark.saga.clone()));
-            return Ok(Default::default());
+            return Ok(Passage::default());
         }
         let world = &*host.world;
         let mut watch = None;
@@ -204,9 +211,12 @@ impl Pending {
             else {
                 let is_atomic =
                     space.is_some_and(|space| Arc::ptr_eq(space.engine(), marks.space.engine()));
-                let free =
-                    keys.into_iter().zip(found).filter(|(_, mark)| is_atomic && mark.is_none());
-                return Ok((free.map(|(key, _)| key).collect(), watch.is_some()));
+                let mut passage = Passage { absent_marks: Vec::new(), has_waited: watch.is_some() };
+                if is_atomic {
+                    let free = keys.into_iter().zip(found).filter(|(_, mark)| mark.is_none());
+                    passage.absent_marks = free.map(|(key, _)| key).collect();
+                }
+                return Ok(passage);
             };
             let is_over = match &mut watch {
                 _ if !self.waits() => true,

@@ -30,6 +30,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many keys of a batch in a row, the store is taken to be unreachable.
 const FAILURES_MAX: usize = 3;
 
+/// Why keys of a batch are still pending.
+struct FlushFailure {
+    cause: String,
+    /// Whether the fault seems to be the store's, and not that of those keys.
+    is_store_unreachable: bool,
+}
+
 impl Cache {
     /// Commits `changes` as pending writes. Their conditions are ignored.
     ///
@@ -197,10 +204,10 @@ impl Cache {
             }
             if !is_unreachable
                 && !keys.is_empty()
-                && let Some((failure, is_of_store)) = self.flush_batch(&mut keys, fence).await?
+                && let Some(failure) = self.flush_batch(&mut keys, fence).await?
             {
-                cause = format!("{failure:.500}");
-                is_unreachable = is_of_store;
+                cause = format!("{:.500}", failure.cause);
+                is_unreachable = failure.is_store_unreachable;
                 failed.extend(keys.iter().take(BATCH.rows - failed.len()).cloned());
             }
             left += keys.len() as u64;
@@ -240,13 +247,12 @@ impl Cache {
         Ok(rows.into_iter().filter(|row| !row.value.is_set_aside).map(|row| row.key.2.0).collect())
     }
 
-    /// Flushes `keys`, together or else one by one, and leaves in it those that have failed. Returns why, and whether the store
-    /// seems to be unreachable.
+    /// Flushes `keys`, together or else one by one, and leaves in it those that have failed.
     async fn flush_batch(
         &self,
         keys: &mut Vec<String>,
         fence: &Fence,
-    ) -> Result<Option<(String, bool)>, StoreFault> {
+    ) -> Result<Option<FlushFailure>, StoreFault> {
         let Err(mut error) = self.flush(keys, fence).await? else {
             keys.clear();
             return Ok(None);
@@ -271,7 +277,11 @@ impl Cache {
             failed.push(key);
         }
         *keys = failed;
-        Ok((!keys.is_empty()).then_some((cause, keys.len() == count && in_a_row == FAILURES_MAX)))
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let is_store_unreachable = keys.len() == count && in_a_row == FAILURES_MAX;
+        Ok(Some(FlushFailure { cause, is_store_unreachable }))
     }
 
     /// The inner error is one of the store.

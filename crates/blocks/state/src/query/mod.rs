@@ -28,8 +28,7 @@ pub(crate) struct Query {
     filter: Option<Filter>,
     /// The operator and the operand of the filter, for a store that evaluates it itself.
     written_filter: Option<(String, Json)>,
-    /// Each path, and whether it is sorted in descending order.
-    sort: Vec<(Path, bool)>,
+    sort: Vec<SortKey>,
     /// `None` for all results.
     pub(crate) limit: Option<usize>,
     pub(crate) token: String,
@@ -85,7 +84,9 @@ impl Query {
         let sort = self.sort.into_iter();
         StoreQuery {
             filter: self.written_filter.map(|(operator, operand)| (operator, operand.to_string())),
-            sort: sort.map(|(path, is_descending)| (path.0.join("."), is_descending)).collect(),
+            sort: sort
+                .map(|SortKey { path, is_descending }| (path.0.join("."), is_descending))
+                .collect(),
             limit: self.limit,
             token: self.token,
             metadata,
@@ -103,15 +104,16 @@ impl Query {
         }
         let document = document::read(without_bom(value));
         let matches = self.filter.as_ref().is_none_or(|filter| filter.holds(&document));
-        matches.then(|| self.sort.iter().map(|(path, _)| path.value(&document)).collect())
+        matches.then(|| self.sort.iter().map(|key| key.path.value(&document)).collect())
     }
 
     /// The order of two ranks.
     pub(crate) fn compare(&self, one: &[Comparable], other: &[Comparable]) -> Ordering {
-        let mut orders =
-            one.iter().zip(other).zip(&self.sort).map(|((one, other), (_, is_descending))| {
+        let mut orders = one.iter().zip(other).zip(&self.sort).map(
+            |((one, other), SortKey { is_descending, .. })| {
                 if *is_descending { other.cmp(one) } else { one.cmp(other) }
-            });
+            },
+        );
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
     }
 }
@@ -137,8 +139,14 @@ fn fields<const N: usize>(
     Ok(found)
 }
 
-fn sort_key(given: Json) -> Result<(Path, bool), QueryError> {
-    let [key, order] = fields(given, "an item of sort", ["key", "order"])?;
+#[derive(Debug)]
+struct SortKey {
+    path: Path,
+    is_descending: bool,
+}
+
+fn sort_key(item: Json) -> Result<SortKey, QueryError> {
+    let [key, order] = fields(item, "an item of sort", ["key", "order"])?;
     let Json::Plain(serde_json::Value::String(key)) = key else {
         return Err(QueryError::SortWithoutKey);
     };
@@ -147,7 +155,7 @@ fn sort_key(given: Json) -> Result<(Path, bool), QueryError> {
         "DESC" => true,
         other => return Err(QueryError::Order(other.to_owned())),
     };
-    Ok((Path::parse(&key)?, is_descending))
+    Ok(SortKey { path: Path::parse(&key)?, is_descending })
 }
 
 /// The name and the value of the only member of an object.

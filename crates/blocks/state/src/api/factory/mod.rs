@@ -215,8 +215,12 @@ fn listed_capabilities(state: &StateComponent, durability: Durability) -> Vec<St
             STATE_CAPABILITIES.iter().copied().chain(relaxed).collect()
         }
     };
-    names.extend(state.store.can_list().then_some("QUERY_API"));
-    names.extend(state.encryption.primary.is_some().then_some("ENCRYPTED"));
+    if state.store.can_list() {
+        names.push("QUERY_API");
+    }
+    if state.encryption.primary.is_some() {
+        names.push("ENCRYPTED");
+    }
     owned(&names)
 }
 

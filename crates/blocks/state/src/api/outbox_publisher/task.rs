@@ -267,7 +267,8 @@ impl Task<'_> {
             // Records that overflowed are younger than those in the queue, and wait for a later scan.
             backlog.has_overflowed &= !backlog.queue.is_empty();
             backlog.scan_at = None;
-            self.led_scan_at = shared.registry.get().filter(|_| backlog.leads).map(Space::now);
+            self.led_scan_at =
+                if backlog.leads { shared.registry.get().map(Space::now) } else { None };
             if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
         };
         // A shard may be back.
@@ -516,14 +517,13 @@ impl Task<'_> {
                 let count = record.events.len();
                 let mut error = None;
                 record.events.retain(|_| {
-                    results
-                        .next()
-                        .and_then(Result::err)
-                        .map(|failure| error = Some(failure))
-                        .is_some()
+                    let Some(Err(failure)) = results.next() else { return false };
+                    error = Some(failure);
+                    true
                 });
-                changes
-                    .extend((record.events.len() < count || count == 0).then(|| record.change()));
+                if record.events.len() < count || count == 0 {
+                    changes.push(record.change());
+                }
                 let Some(error) = error else {
                     record
                         .links

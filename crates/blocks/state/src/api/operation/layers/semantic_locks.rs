@@ -1,8 +1,11 @@
 //! The layer that lets a request wait or fail while a saga has marked one of its keys as pending.
 
 use super::{Commit, Items, Layer, Read};
-use crate::{Change, api::operation::StateStore, codes};
-use bytes::Bytes;
+use crate::{
+    Change,
+    api::{operation::StateStore, pending::Passage},
+    codes,
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_server::errors::Fault;
 use outrigger_work::idempotency::Receipt;
@@ -23,7 +26,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
                 return Ok(items);
             }
             let keys = read.keys.iter().map(String::as_str).collect();
-            let (_, has_waited) = pass(store, keys, read.deadline).await?;
+            let has_waited = pass(store, keys, read.deadline).await?.has_waited;
             attempts = if has_waited { 0 } else { attempts + 1 };
             if !store.pending.yields() || attempts == READS_MAX {
                 return Ok(items);
@@ -37,7 +40,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
             let again = store.pending.waits().then(|| Box::new(commit.clone()));
             if store.pending.matters(store.host) {
                 let keys = commit.changes.iter().map(Change::key).collect();
-                (commit.guard.absent, _) = pass(store, keys, commit.deadline).await?;
+                commit.guard.absent = pass(store, keys, commit.deadline).await?.absent_marks;
             }
             let Err(fault) = self.0.write(store, commit).await else { return Ok(()) };
             // A request whose idempotency key another has taken gets the same code.
@@ -56,7 +59,7 @@ fn pass<'a>(
     store: &'a StateStore<'_>,
     physical: Vec<&'a str>,
     deadline: Deadline,
-) -> BoxFuture<'a, Result<(Vec<Bytes>, bool), Fault>> {
+) -> BoxFuture<'a, Result<Passage, Fault>> {
     let place = (&*store.component.name, store.space());
     Box::pin(async move { store.pending.pass(store.host, place, &physical, deadline).await })
 }
