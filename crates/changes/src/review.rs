@@ -13,7 +13,9 @@ use crate::{
     rules::{Rule, Until, Verdict},
     sagas::Sagas,
     setup::{Documents, Setup},
-    survey::{App, Found, OtherRuntimes, RESPONSE_TIMEOUT, Timeouts, Unchecked, drain, ping},
+    survey::{
+        App, OtherRuntimes, RESPONSE_TIMEOUT, SearchResult, Timeouts, Unchecked, drain, ping,
+    },
     wording::how_to_empty,
 };
 use futures_util::future::{join_all, join3};
@@ -72,7 +74,11 @@ pub fn at_start<'a>(
 }
 
 /// The work that two searches show together. `began` is a time between them.
-pub(crate) fn merge_searches(first: &[Backlog], second: &Found, began: Wall) -> Vec<Backlog> {
+pub(crate) fn merge_searches(
+    first: &[Backlog],
+    second: &SearchResult,
+    began: Wall,
+) -> Vec<Backlog> {
     let mut merged = second.backlog.clone();
     for backlog in &mut merged {
         // If the oldest work is newer than the wait, somebody has passed the earlier work on.
@@ -210,7 +216,7 @@ async fn refused_writes(
     // Without a host the search writes nothing, and pending writes are in no external system.
     let observer = App { host: None, ..app.clone() };
     let timeouts = Timeouts { external: Duration::ZERO, whole: RESPONSE_TIMEOUT };
-    let Found { setup, mut backlog, .. } = observer.search(components, timeouts).await;
+    let SearchResult { setup, mut backlog, .. } = observer.search(components, timeouts).await;
     let mut redirected = cached_stores(&setup);
     redirected.retain(|(_, store)| is_redirected(store));
     backlog.retain(|Backlog { queue, .. }| {
@@ -280,7 +286,7 @@ pub fn from_outside<'a>(
         let sagas = Sagas { loaded: &[], wanted: components, others };
         let sagas = sagas.find(app, RESPONSE_TIMEOUT).await.ok_or(Unchecked::Timeout)?;
         let timeouts = Timeouts { external: FIRST_SEARCH, whole: FIRST_SEARCH + RESPONSE_TIMEOUT };
-        let Found { setup: mut wanted, backlog, ordered_failure, unordered_failure } =
+        let SearchResult { setup: mut wanted, backlog, ordered_failure, unordered_failure } =
             app.search(components, timeouts).await;
         if let Some(failure) = ordered_failure {
             return Err(failure);

@@ -85,7 +85,7 @@ pub enum Unchecked {
 
 /// What a search has found.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct SearchResult {
     /// The setup of the components, with their queues.
     pub(crate) setup: Setup,
     /// The other queues that have, or may have, work.
@@ -96,7 +96,7 @@ pub(crate) struct Found {
     pub(crate) unordered_failure: Option<Unchecked>,
 }
 
-impl Found {
+impl SearchResult {
     pub(crate) fn is_complete(&self) -> bool {
         self.ordered_failure.is_none() && self.unordered_failure.is_none()
     }
@@ -144,9 +144,9 @@ impl App<'_> {
     }
 
     /// Searches the stores for work that none of `components` passes on.
-    pub(crate) async fn search(&self, components: &Components, timeouts: Timeouts) -> Found {
+    pub(crate) async fn search(&self, components: &Components, timeouts: Timeouts) -> SearchResult {
         let mut queues = self.open_queues(components);
-        let mut found = Found::default();
+        let mut found = SearchResult::default();
         if let Some(space) = &self.space {
             let deadline = Deadline::after(self.world, timeouts.whole);
             let search = Search {

@@ -196,7 +196,8 @@ impl Node {
     /// The broker `name` as the app `app_id` (or the first app) has it.
     pub(crate) fn broker(&self, app_id: Option<&str>, name: &str) -> Option<AnyBroker> {
         let sidecars = self.sidecars();
-        let sidecar = sidecars.iter().find(|one| app_id.is_none_or(|id| one.app_id() == id))?;
+        let sidecar =
+            sidecars.iter().find(|sidecar| app_id.is_none_or(|id| sidecar.app_id() == id))?;
         Some(sidecar.host().components.load().of::<PubsubComponent>().get(name)?.broker.clone())
     }
 

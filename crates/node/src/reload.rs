@@ -84,17 +84,17 @@ struct Applied {
 
 /// Watches the resource files of all apps that `node` has now.
 pub(super) fn start(node: &Arc<Node>) {
-    let mut known: Vec<Applied> =
+    let mut apps: Vec<Applied> =
         node.sidecars().iter().map(|sidecar| snapshot(node, sidecar)).collect();
     let trigger = Arc::clone(&node.reload);
-    let feature = |known: &Applied| known.configuration.feature("HotReload").unwrap_or(true);
-    let follow = node.settings.reload && known.iter().all(feature);
+    let feature = |applied: &Applied| applied.configuration.feature("HotReload").unwrap_or(true);
+    let follow = node.settings.reload && apps.iter().all(feature);
     if let Some(feed) = node.feed()
-        && let Some(known) = known.pop()
+        && let Some(applied) = apps.pop()
     {
-        return fed::start(node, feed, known, follow);
+        return fed::start(node, feed, applied, follow);
     }
-    let mut watcher = follow.then(|| watch(&folders(&known), &trigger)).flatten();
+    let mut watcher = follow.then(|| watch(&folders(&apps), &trigger)).flatten();
     if follow {
         // The files were read before there was a watcher, and a start can take long.
         trigger.notify_one();
@@ -109,18 +109,18 @@ pub(super) fn start(node: &Arc<Node>) {
                 () = world.sleep(RETRY_INTERVAL), if is_postponed => {}
                 () = trigger.notified() => {}
                 () = world.sleep(interval), if follow => {}
-                () = component_appeared(&watched, &known, &*world) => {}
+                () = component_appeared(&watched, &apps, &*world) => {}
             }
-            let before = folders(&known);
+            let before = folders(&apps);
             if follow {
                 // Watch again, since a folder may have been replaced by another of the same name.
                 drop(std::mem::replace(&mut watcher, watch(&before, &trigger)));
             }
-            let Some((node, version)) = read_at_rest(&watched, &known, &*world).await else {
+            let Some((node, version)) = read_at_rest(&watched, &apps, &*world).await else {
                 return;
             };
-            is_postponed = refresh_all(&node, &mut known, &version).await;
-            if !version.is_current() || follow && folders(&known) != before {
+            is_postponed = refresh_all(&node, &mut apps, &version).await;
+            if !version.is_current() || follow && folders(&apps) != before {
                 trigger.notify_one();
             }
         }
@@ -131,10 +131,10 @@ pub(super) fn start(node: &Arc<Node>) {
 /// Waits until the files seem complete, and reads them into the node's cache. Returns their version; `None` if the node is gone.
 async fn read_at_rest(
     node: &Weak<Node>,
-    known: &[Applied],
+    apps: &[Applied],
     world: &dyn World,
 ) -> Option<(Arc<Node>, FilesVersion)> {
-    let paths: Vec<PathBuf> = paths(known).into_iter().collect();
+    let paths: Vec<PathBuf> = paths(apps).into_iter().collect();
     let began = world.mono();
     // How long the files may stay unfinished in the way that they are, and since when they are so.
     let mut last_grace_period = Duration::ZERO;
@@ -151,15 +151,15 @@ async fn read_at_rest(
         if read.replace(version.clone()).as_ref() != Some(&version) {
             node.resources.clear();
         }
-        let loses_guard = |known: &Applied| {
-            let loaded = node.resources.read(&known.sidecar.settings().resources);
+        let loses_guard = |applied: &Applied| {
+            let loaded = node.resources.read(&applied.sidecar.settings().resources);
             // Files that are refused change nothing.
-            let is_applicable = loaded.check().is_ok() && refuse_losses(known, &loaded).is_ok();
-            is_applicable && !vanished_guards(&known.loaded, &loaded).is_empty()
+            let is_applicable = loaded.check().is_ok() && refuse_losses(applied, &loaded).is_ok();
+            is_applicable && !vanished_guards(&applied.loaded, &loaded).is_empty()
         };
-        let grace_period = if has_emptied_file(known, world) {
+        let grace_period = if has_emptied_file(apps, world) {
             EMPTIED_FOR
-        } else if known.iter().any(loses_guard) {
+        } else if apps.iter().any(loses_guard) {
             GUARD_MISSING_FOR
         } else {
             Duration::ZERO
@@ -206,20 +206,20 @@ fn sockets(node: &Node, sidecar: &Sidecar) -> BTreeMap<String, (PathBuf, u64)> {
 }
 
 /// Returns when a component that is left out can be served.
-async fn component_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
+async fn component_appeared(node: &Weak<Node>, apps: &[Applied], world: &dyn World) {
     tokio::select! {
-        () = socket_appeared(node, known, world) => {}
-        () = companion_recovered(known, world) => {}
+        () = socket_appeared(node, apps, world) => {}
+        () = companion_recovered(apps, world) => {}
     }
 }
 
 /// Returns when the companion can initialise a component that is left out.
-async fn companion_recovered(known: &[Applied], world: &dyn World) {
+async fn companion_recovered(apps: &[Applied], world: &dyn World) {
     let mut backoff = REOPEN_BACKOFF;
     loop {
         backoff.wait(world).await;
-        for known in known {
-            if known.sidecar.secrets().has_opened().await {
+        for applied in apps {
+            if applied.sidecar.secrets().has_opened().await {
                 return;
             }
         }
@@ -227,18 +227,18 @@ async fn companion_recovered(known: &[Applied], world: &dyn World) {
 }
 
 /// Returns when a pluggable component appears, or reappears, for a configured type that is not served.
-async fn socket_appeared(node: &Weak<Node>, known: &[Applied], world: &dyn World) {
-    let missed = |known: &Applied| {
-        let components = known.sidecar.host().components.load();
+async fn socket_appeared(node: &Weak<Node>, apps: &[Applied], world: &dyn World) {
+    let missed = |applied: &Applied| {
+        let components = applied.sidecar.host().components.load();
         components.left_out.keys().any(|(kind, _)| type_catalog::find(kind).is_none())
     };
-    if !known.iter().any(missed) {
+    if !apps.iter().any(missed) {
         return std::future::pending().await;
     }
     loop {
         world.sleep(COMPONENT_POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        if known.iter().any(|known| sockets(&node, &known.sidecar) != known.sockets) {
+        if apps.iter().any(|applied| sockets(&node, &applied.sidecar) != applied.sockets) {
             return;
         }
     }
@@ -250,9 +250,9 @@ fn referred_files(components: &Components) -> Vec<PathBuf> {
 }
 
 /// The paths of the resources and configurations, and the files that those refer to.
-fn paths(known: &[Applied]) -> BTreeSet<PathBuf> {
+fn paths(apps: &[Applied]) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
-    for Applied { sidecar, .. } in known {
+    for Applied { sidecar, .. } in apps {
         let settings = sidecar.settings();
         paths.extend(settings.resources.iter().chain(&settings.configuration).cloned());
         paths.extend(referred_files(&sidecar.host().components.load()));
@@ -261,12 +261,12 @@ fn paths(known: &[Applied]) -> BTreeSet<PathBuf> {
 }
 
 /// The folders to watch. An editor replaces a file by renaming another over it, so watching the file would not do.
-fn folders(known: &[Applied]) -> BTreeSet<PathBuf> {
+fn folders(apps: &[Applied]) -> BTreeSet<PathBuf> {
     let folder_of = |path: PathBuf| {
         let folder = if path.is_dir() { path.as_path() } else { path.parent()? };
         Some(if folder.as_os_str().is_empty() { PathBuf::from(".") } else { folder.into() })
     };
-    paths(known).into_iter().filter_map(folder_of).collect()
+    paths(apps).into_iter().filter_map(folder_of).collect()
 }
 
 /// Without a watcher (no inotify, no watches left), only the interval triggers reloads.
@@ -292,13 +292,13 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
 }
 
 /// Returns whether a change was refused that may succeed later.
-async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion) -> bool {
+async fn refresh_all(node: &Node, apps: &mut [Applied], version: &FilesVersion) -> bool {
     let mut is_postponed = false;
     let errors_of_check = node.check_before_reload();
     // Merge the identical notices of apps that share a folder.
     let mut notices: BTreeMap<Notice, Vec<String>> = BTreeMap::new();
-    for known in known {
-        let notice = match refresh(node, known, version, &errors_of_check).await {
+    for applied in apps {
+        let notice = match refresh(node, applied, version, &errors_of_check).await {
             Ok(None) => continue,
             // The error may come from a mix of two versions. The next round tells.
             Err(_) if !version.is_current() => continue,
@@ -306,18 +306,18 @@ async fn refresh_all(node: &Node, known: &mut [Applied], version: &FilesVersion)
             Err(failure) => {
                 is_postponed |= failure.code() == POSTPONED;
                 let last_error = failure.to_string();
-                if known.last_error.as_ref().is_some_and(|(known, _)| *known == last_error) {
+                if applied.last_error.as_ref().is_some_and(|(logged, _)| *logged == last_error) {
                     continue;
                 }
-                let problem = list_failure(node, known.sidecar.host(), failure.code());
-                known.last_error = Some((last_error.clone(), problem));
+                let problem = list_failure(node, applied.sidecar.host(), failure.code());
+                applied.last_error = Some((last_error.clone(), problem));
                 Notice {
                     code: Some(failure.code()),
                     text: format!("{NOT_RELOADED}:\n{last_error}"),
                 }
             }
         };
-        notices.entry(notice).or_default().push(known.sidecar.app_id().to_owned());
+        notices.entry(notice).or_default().push(applied.sidecar.app_id().to_owned());
     }
     let several = node.sidecars().len() > 1;
     for (Notice { code, text }, apps) in notices {
@@ -355,17 +355,17 @@ fn finish(node: &Node) {
 /// Reloads one app from this `version` of the files; returns a description of the changes, if any were applied.
 async fn refresh(
     node: &Node,
-    known: &mut Applied,
+    applied: &mut Applied,
     version: &FilesVersion,
     errors_of_check: &[Issue],
 ) -> Result<Option<String>, Failure> {
-    let settings = known.sidecar.settings();
+    let settings = applied.sidecar.settings();
     let loaded = node.resources.read(&settings.resources);
     loaded.check()?;
-    known.declared.extend(known.loaded.component_names(false).map(str::to_owned));
-    refuse_losses(known, &loaded)?;
+    applied.declared.extend(applied.loaded.component_names(false).map(str::to_owned));
+    refuse_losses(applied, &loaded)?;
     let (configuration, issues) = crate::resources::configuration(node, settings)?;
-    refuse_cut_files(known, &loaded, &configuration)?;
+    refuse_cut_files(applied, &loaded, &configuration)?;
     let is_own = |issue: &&Issue| {
         settings
             .resources
@@ -374,44 +374,45 @@ async fn refresh(
             .any(|path| issue.origin.file.starts_with(path))
     };
     refuse_errors(&errors_of_check.iter().filter(is_own).cloned().collect::<Vec<_>>())?;
-    let mut changes = difference(&known.loaded.resources, &loaded.resources);
-    if configuration != known.configuration {
-        let later = after_restart(&known.configuration, &configuration);
+    let mut changes = difference(&applied.loaded.resources, &loaded.resources);
+    if configuration != applied.configuration {
+        let later = after_restart(&applied.configuration, &configuration);
         let later = if later.is_empty() { later } else { format!(" ({later} after a restart)") };
         changes.push(format!("configuration changed{later}"));
     }
-    if changes.is_empty() && !known.referred.is_current() {
+    if changes.is_empty() && !applied.referred.is_current() {
         changes.push("a file that a route refers to changed".to_owned());
     }
-    let sockets = sockets(node, &known.sidecar);
-    let offered = sockets.iter().filter(|(kind, socket)| known.sockets.get(*kind) != Some(socket));
+    let sockets = sockets(node, &applied.sidecar);
+    let offered =
+        sockets.iter().filter(|(kind, socket)| applied.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
-    let sockets_before = std::mem::replace(&mut known.sockets, sockets);
-    let previous = known.sidecar.host().components.load_full();
-    let secrets = known.sidecar.secrets();
+    let sockets_before = std::mem::replace(&mut applied.sockets, sockets);
+    let previous = applied.sidecar.host().components.load_full();
+    let secrets = applied.sidecar.secrets();
     if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
         changes.push("a component or a secret store answers again".to_owned());
     }
     if changes.is_empty() {
-        known.last_error = None;
+        applied.last_error = None;
         return Ok(None);
     }
     if !version.is_current() {
-        known.sockets = sockets_before;
+        applied.sockets = sockets_before;
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
-    let prepared = Box::pin(prepare(node, known, loaded, configuration, issues)).await?;
+    let prepared = Box::pin(prepare(node, applied, loaded, configuration, issues)).await?;
     // Building has read the files that routes refer to, and waiting for queues takes a while.
     let may_be_outdated =
         !referred_files(&prepared.built.components).is_empty() || !prepared.queues.is_empty();
     if may_be_outdated && !version.is_current() {
-        known.sockets = sockets_before;
+        applied.sockets = sockets_before;
         return Ok(None);
     }
-    Box::pin(commit(node, known, prepared)).await;
-    known.endings = endings(&known.loaded, &known.sidecar.settings().configuration);
-    known.last_error = None;
+    Box::pin(commit(node, applied, prepared)).await;
+    applied.endings = endings(&applied.loaded, &applied.sidecar.settings().configuration);
+    applied.last_error = None;
     Ok(Some(changes.join(", ")))
 }
 
@@ -427,16 +428,16 @@ struct Prepared {
 /// Builds the new resources, and makes sure that they can take over. `issues` are the warnings about `configuration`.
 async fn prepare(
     node: &Node,
-    known: &Applied,
+    applied: &Applied,
     loaded: Arc<Loaded>,
     configuration: Configuration,
     issues: Vec<Issue>,
 ) -> Result<Prepared, Failure> {
-    let previous = known.sidecar.host().components.load_full();
-    let app = known.sidecar.settings();
-    let change = Change { node, host: known.sidecar.host(), loaded: &loaded };
-    change.admit_documents(&known.declared)?;
-    let secrets = known.sidecar.secrets();
+    let previous = applied.sidecar.host().components.load_full();
+    let app = applied.sidecar.settings();
+    let change = Change { node, host: applied.sidecar.host(), loaded: &loaded };
+    change.admit_documents(&applied.declared)?;
+    let secrets = applied.sidecar.secrets();
     let building =
         components::build(node, app, &configuration, &loaded, Some((&*previous, &*secrets)));
     let mut built = Box::pin(building).await?;
@@ -447,21 +448,21 @@ async fn prepare(
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }
 
-async fn commit(node: &Node, known: &mut Applied, prepared: Prepared) {
+async fn commit(node: &Node, applied: &mut Applied, prepared: Prepared) {
     let Prepared { loaded, configuration, built, referred, queues } = prepared;
-    handover::linger(known.sidecar.host(), queues);
-    known.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
-    leftovers::note_reload(known.sidecar.host());
-    known.referred = referred;
-    known.loaded = loaded;
-    known.configuration = configuration;
+    handover::linger(applied.sidecar.host(), queues);
+    applied.sidecar.refresh(node, built, configuration.clone(), &loaded).await;
+    leftovers::note_reload(applied.sidecar.host());
+    applied.referred = referred;
+    applied.loaded = loaded;
+    applied.configuration = configuration;
 }
 
 /// The changed parts of a configuration that take effect only after a restart.
 fn after_restart(old: &Configuration, new: &Configuration) -> String {
-    let collector = |one: &Configuration| {
-        let zipkin = &one.tracing.zipkin_address;
-        let otel = &one.tracing.otel;
+    let collector = |configuration: &Configuration| {
+        let zipkin = &configuration.tracing.zipkin_address;
+        let otel = &configuration.tracing.otel;
         (zipkin.clone(), otel.clone())
     };
     let parts = [

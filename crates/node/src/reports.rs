@@ -31,10 +31,12 @@ impl Node {
         let mut names = BTreeSet::new();
         for sidecar in sidecars.iter() {
             let components = sidecar.host().components.load();
-            for one in &components.registered {
-                let by = match one.type_name.as_str() {
+            for component in &components.registered {
+                let by = match component.type_name.as_str() {
                     // Such as `redis`.
-                    kind if one.external => kind.split_once('.').map_or(kind, |(_, system)| system),
+                    kind if component.external => {
+                        kind.split_once('.').map_or(kind, |(_, system)| system)
+                    }
                     kind if kind.eq_ignore_ascii_case("state.cached") => "cache",
                     kind if kind.eq_ignore_ascii_case("state.sharded") => "sharded",
                     kind if kind.eq_ignore_ascii_case("state.replicated") => "replicated",
@@ -42,12 +44,15 @@ impl Node {
                     kind if kind.starts_with("secretstores.") => "local",
                     _ => place,
                 };
-                names.insert(format!("{} ({by})", one.name));
+                names.insert(format!("{} ({by})", component.name));
             }
         }
         let list: Vec<String> = names.into_iter().collect();
         let list = if list.is_empty() { "none".to_owned() } else { list.join(", ") };
-        ComponentSummary { list, defaults: sidecars.iter().all(|one| one.has_default_resources()) }
+        ComponentSummary {
+            list,
+            defaults: sidecars.iter().all(|sidecar| sidecar.has_default_resources()),
+        }
     }
 
     pub(crate) fn metrics(self: &Arc<Self>, configuration: &Configuration) -> Arc<Metrics> {

@@ -79,14 +79,14 @@ pub(super) fn read_without_defaults(paths: &[PathBuf]) -> Loaded {
 pub fn read(paths: &[PathBuf]) -> Loaded {
     let mut loaded = read_without_defaults(paths);
     let components =
-        || loaded.resources.iter().filter(|one| matches!(one.body, Body::Component(_)));
+        || loaded.resources.iter().filter(|resource| matches!(resource.body, Body::Component(_)));
     let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
     // Other resources, such as policies, do not disable the defaults. Nor do the settings of workflows, which replace none.
-    let is_of_workflows = |one: &Resource| matches!(&one.body, Body::Component(component) if component.type_name.starts_with("workflow."));
+    let is_of_workflows = |resource: &Resource| matches!(&resource.body, Body::Component(component) if component.type_name.starts_with("workflow."));
     loaded.defaults = components().all(is_of_workflows);
     if loaded.defaults || from_home {
         let mut defaults = built_in(&DEFAULTS);
-        defaults.retain(|one| components().all(|own| own.head().name != one.head().name));
+        defaults.retain(|resource| components().all(|own| own.head().name != resource.head().name));
         loaded.resources.extend(defaults);
     }
     loaded
@@ -115,12 +115,12 @@ pub(super) fn is_default(component: &Component) -> bool {
 impl Loaded {
     /// The resources from files, without the default components.
     pub(super) fn written(&self) -> impl Iterator<Item = &Resource> {
-        self.resources.iter().filter(|one| *one.origin.file != *Path::new(DEFAULTS_FILE))
+        self.resources.iter().filter(|resource| *resource.origin.file != *Path::new(DEFAULTS_FILE))
     }
 
     /// The names of the default components, or of the others.
     pub(super) fn component_names(&self, defaults: bool) -> impl Iterator<Item = &str> {
-        self.resources.iter().filter_map(move |one| match &one.body {
+        self.resources.iter().filter_map(move |resource| match &resource.body {
             Body::Component(component) if is_default(component) == defaults => {
                 Some(&*component.head.name)
             }

@@ -10,7 +10,8 @@ impl Node {
     /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
     pub(crate) fn resolve_names(&self) -> Result<(), Failure> {
         let sidecars = self.sidecars().clone();
-        let configurations = sidecars.iter().map(|one| one.host().configuration.load_full());
+        let configurations =
+            sidecars.iter().map(|sidecar| sidecar.host().configuration.load_full());
         let named =
             |configuration: &Arc<Configuration>| configuration.name_resolution.component.is_some();
         let chosen = configurations.into_iter().find(named).unwrap_or_default();
@@ -31,8 +32,9 @@ impl Node {
     /// first, and then that of the last app.
     pub(crate) fn merge_endpoints(&self) {
         let sidecars = self.sidecars().clone();
-        let mut endpoints: Vec<_> = sidecars.iter().flat_map(|one| one.endpoints()).collect();
-        for app in sidecars.iter().map(|one| one.settings()) {
+        let mut endpoints: Vec<_> =
+            sidecars.iter().flat_map(|sidecar| sidecar.endpoints()).collect();
+        for app in sidecars.iter().map(|sidecar| sidecar.settings()) {
             endpoints.retain(|(head, _)| head.applies_to(&app.id, Some(&app.namespace)));
         }
         self.directory.set_endpoints(endpoints.into_iter().map(|(_, endpoint)| endpoint).collect());

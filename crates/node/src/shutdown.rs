@@ -38,22 +38,23 @@ impl Node {
     /// Requests the shutdown of the apps called `app_id`, as their shutdown API does. Returns whether there are any.
     pub(crate) fn end_apps(&self, app_id: &str) -> bool {
         let sidecars = self.sidecars().clone();
-        let named = sidecars.iter().filter(|one| one.app_id() == app_id);
-        named.map(|one| (self.on_shutdown)(one.index, Shutdown::Graceful)).count() > 0
+        let named = sidecars.iter().filter(|sidecar| sidecar.app_id() == app_id);
+        named.map(|sidecar| (self.on_shutdown)(sidecar.index, Shutdown::Graceful)).count() > 0
     }
 
     /// Keeps serving the API and calls for `time`, or until an app is unhealthy, but delivers no new events. Returns
     /// whether the time is up.
     pub async fn block(&self, time: Duration) -> bool {
         let sidecars = self.sidecars().clone();
-        sidecars.iter().for_each(|one| one.withdraw());
+        sidecars.iter().for_each(|sidecar| sidecar.withdraw());
         let deadline = Deadline::after(&*self.world, time);
-        let paused = join_all(sidecars.iter().map(|one| Subscriptions::of(one.host()).pause()));
+        let paused =
+            join_all(sidecars.iter().map(|sidecar| Subscriptions::of(sidecar.host()).pause()));
         drop(outrigger_kernel::within(&*self.world, deadline, paused).await);
         let grace = time.saturating_add(self.settings.grace);
-        sidecars.iter().for_each(|one| Subscriptions::of(one.host()).end_streams(grace));
+        sidecars.iter().for_each(|sidecar| Subscriptions::of(sidecar.host()).end_streams(grace));
         while !deadline.expired(self.world.mono())
-            && sidecars.iter().all(|one| one.is_app_healthy())
+            && sidecars.iter().all(|sidecar| sidecar.is_app_healthy())
         {
             let left = deadline.remaining(self.world.mono());
             self.world.sleep(left.min(HEALTH_POLL)).await;
@@ -72,10 +73,10 @@ impl Node {
     pub async fn stop_intake(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
         let grace = deadline.remaining(self.world.mono());
-        join_all(sidecars.iter().map(|one| one.stop_intake(grace))).await;
+        join_all(sidecars.iter().map(|sidecar| sidecar.stop_intake(grace))).await;
         // Not earlier: until now its groups go on at other processes, and its own deliveries may need a new dispatcher.
         let grace = deadline.remaining(self.world.mono());
-        sidecars.iter().for_each(|one| self.hand_over_groups(one, grace));
+        sidecars.iter().for_each(|sidecar| self.hand_over_groups(sidecar, grace));
     }
 
     /// Begins to close the brokers of `app`, so that the consumers of other processes move on, or finish within `grace` if they
@@ -105,7 +106,7 @@ impl Node {
     async fn finish_calls_to(&self, sidecars: &[Arc<Sidecar>], deadline: Deadline) {
         let mut quiet = 0;
         while quiet < 2 && !deadline.expired(self.world.mono()) {
-            quiet = if sidecars.iter().all(|one| one.calls() == 0) { quiet + 1 } else { 0 };
+            quiet = if sidecars.iter().all(|sidecar| sidecar.calls() == 0) { quiet + 1 } else { 0 };
             self.world.sleep(CALLS_POLL).await;
         }
     }
@@ -113,11 +114,11 @@ impl Node {
     /// Closes all listeners, once requests under way have ended or `deadline` has passed.
     pub async fn stop_serving(&self, deadline: Deadline) {
         let sidecars = self.sidecars().clone();
-        let closed = join_all(sidecars.iter().map(|one| one.close()));
+        let closed = join_all(sidecars.iter().map(|sidecar| sidecar.close()));
         if outrigger_kernel::within(&*self.world, deadline, closed).await.is_err() {
             tracing::warn!("requests have not ended within the grace period, and are cut");
         }
-        join_all(sidecars.iter().map(|one| one.closed())).await;
+        join_all(sidecars.iter().map(|sidecar| sidecar.closed())).await;
         if let Some(identities) = self.identities.get() {
             self.directory.set_peer_connector(None);
             identities.close().await;
@@ -127,7 +128,7 @@ impl Node {
     /// Lets outboxes, and the delayed events of external brokers, finish the publishes under way.
     pub async fn finish_publishing(&self, deadline: Deadline) {
         let all: Vec<_> =
-            self.sidecars().iter().map(|one| one.host().components.load_full()).collect();
+            self.sidecars().iter().map(|sidecar| sidecar.host().components.load_full()).collect();
         let stores = all.iter().flat_map(|components| components.of::<StateComponent>().values());
         let publishers = stores.filter_map(|store| store.outbox.as_ref()?.publisher.as_ref());
         let brokers = all.iter().flat_map(|components| components.of::<PubsubComponent>().values());
@@ -174,7 +175,7 @@ impl Node {
         stop(deadline.remaining(self.world.mono()).max(APP_STOP_MIN)).await;
         app.close().await;
         app.closed().await;
-        self.sidecars().retain(|one| !Arc::ptr_eq(one, app));
+        self.sidecars().retain(|sidecar| !Arc::ptr_eq(sidecar, app));
         self.merge_endpoints();
     }
 }

@@ -9,7 +9,7 @@ use outrigger_command::failure::{Exit, Failure};
 use outrigger_events::Relay;
 use outrigger_kernel::AppName;
 use outrigger_keyspace::Space;
-use outrigger_resources::{Body, type_catalog::Block};
+use outrigger_resources::{Body, Component, type_catalog::Block};
 use outrigger_server::{Adopts, scoping::Scoping};
 use outrigger_settings::app::AppSettings;
 use outrigger_state::{
@@ -115,11 +115,11 @@ impl Node {
             return Ok(None);
         }
         let loaded = self.resources.read(&app.resources);
-        let all = loaded.components(&app.id, &app.namespace);
-        let Some(own) = all.iter().find(|component| component.head.name == name) else {
+        let components = loaded.components(&app.id, &app.namespace);
+        let Some(own) = components.iter().find(|component| component.head.name == name) else {
             return Ok(None);
         };
-        for other in &all {
+        for other in &components {
             let has_keys = other.metadata.iter().any(|entry| is_key_setting(&entry.name));
             if has_keys || !other.type_name.eq_ignore_ascii_case(&own.type_name) {
                 continue;
@@ -149,7 +149,7 @@ impl Node {
     /// The key space with the pending writes of caches, if the app's resources have a cache.
     pub fn space_of_caches(&self, app: &AppSettings) -> Result<Option<Space>, Failure> {
         let loaded = self.resources.read(&app.resources);
-        let has_cache = loaded.resources.iter().any(|resource| is_cache(&resource.body));
+        let has_cache = components_in(&loaded).any(factory::is_cache);
         has_cache.then(|| self.engines.space(Backend::Engine)).transpose()
     }
 
@@ -162,15 +162,10 @@ impl Node {
         store: &OpenStateStore,
     ) -> Result<bool, Failure> {
         let loaded = self.resources.read(&app.resources);
-        let heirs =
-            Vec::from_iter(loaded.resources.iter().filter_map(|resource| match &resource.body {
-                Body::Component(resource)
-                    if resource.head.name == name && resource.entry(Adopts::SETTING).is_some() =>
-                {
-                    Some(resource)
-                }
-                _ => None,
-            }));
+        let mut heirs = Vec::from_iter(components_in(&loaded));
+        heirs.retain(|component| {
+            component.head.name == name && component.entry(Adopts::SETTING).is_some()
+        });
         let space = match &store.store {
             AnyStore::Embedded(store) => store.space().clone(),
             // Such a store needs no data folder, so none is opened.
@@ -196,36 +191,27 @@ impl Node {
         mut loaded: Loaded,
     ) -> Result<OpenStateStore, Failure> {
         let (configuration, _) = resources::configuration(self, app)?;
-        if loaded.resources.iter().any(|resource| {
-            is_cache(&resource.body)
-                && matches!(&resource.body, Body::Component(resource) if resource.head.name == name)
-        }) {
+        let namesakes = || components_in(&loaded).filter(|component| component.head.name == name);
+        if namesakes().any(factory::is_cache) {
             let failure = Failure::new("OUTR-0001", Exit::Usage, format!("{name} is a cache"));
             return Err(failure.help("name the store behind it"));
         }
-        if loaded.resources.iter().any(|resource| {
-            matches!(&resource.body, Body::Component(resource) if resource.head.name == name && resource.type_name.eq_ignore_ascii_case("state.in-memory"))
-        }) {
-            let what = format!("{name} is in the memory of its runtime, which a command cannot reach");
+        if namesakes().any(|component| component.type_name.eq_ignore_ascii_case("state.in-memory"))
+        {
+            let what =
+                format!("{name} is in the memory of its runtime, which a command cannot reach");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what));
         }
         let has_actors = actor_store(&loaded, app) == name;
-        let is_shard = loaded.resources.iter().any(|resource| {
-            matches!(&resource.body, Body::Component(resource) if components::parts_of(resource).iter().any(|part| part == name))
-        });
-        let shards = |resource: &outrigger_resources::Resource| match &resource.body {
-            Body::Component(resource) if resource.head.name == name => {
-                components::parts_of(resource)
-            }
-            _ => Vec::new(),
-        };
-        let shards = loaded.resources.iter().flat_map(shards).collect::<Vec<_>>();
-        let mut known = Vec::new();
+        let is_shard =
+            components_in(&loaded).flat_map(components::parts_of).any(|part| part == name);
+        let shards = Vec::from_iter(namesakes().flat_map(components::parts_of));
+        let mut store_names = Vec::new();
         loaded.resources.retain_mut(|resource| {
             let Body::Component(component) = &mut resource.body else { return false };
             let block = Block::of(&component.type_name);
             if block == Some(Block::State) {
-                known.push(component.head.name.clone());
+                store_names.push(component.head.name.clone());
                 component.head.scopes.clear();
                 // No broker is built, so an outbox would be reported as broken. Without an outbox, `adopts` would be refused.
                 component.metadata.retain(|entry| {
@@ -242,21 +228,21 @@ impl Node {
         if is_shard {
             built.notices.push(format!("{name} is a shard: it has only a part of the keys, and its sharded store may not find keys that are copied into it"));
         }
-        let Some(found) = built.components.of::<StateComponent>().get(name) else {
+        let Some(state) = built.components.of::<StateComponent>().get(name) else {
             let what = format!("there is no state store called {name:?}");
             return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(
                 "the resource files have: {}; name their folder with --resources-path",
-                known.join(", ")
+                store_names.join(", ")
             )));
         };
-        let store = found.store.clone();
-        let encryption = found.encryption.clone();
+        let store = state.store.clone();
+        let encryption = state.encryption.clone();
         built.notices.extend(hidden_actors(name, &store).await?);
         let warnings = built.warnings.into_iter().map(|(_, text)| text);
-        let prefix = found.prefix.start(&app.id, &app.namespace, name);
+        let prefix = state.prefix.start(&app.id, &app.namespace, name);
         Scoping::applies_to(&built.components, name).map_err(|why| why.into_failure(name))?;
         let actor_prefix =
-            found.scope_prefix(&built.components, AppName::new(&app.namespace, &app.id));
+            state.scope_prefix(&built.components, AppName::new(&app.namespace, &app.id));
         Ok(OpenStateStore {
             store,
             encryption,
@@ -294,6 +280,10 @@ fn actor_store<'a>(loaded: &'a Loaded, app: &'a AppSettings) -> &'a str {
     actor_store::name(&loaded.components(&app.id, &app.namespace))
 }
 
-fn is_cache(body: &Body) -> bool {
-    matches!(body, Body::Component(component) if factory::is_cache(component))
+/// The components of all apps.
+fn components_in(loaded: &Loaded) -> impl Iterator<Item = &Component> {
+    loaded.resources.iter().filter_map(|resource| match &resource.body {
+        Body::Component(component) => Some(&**component),
+        _ => None,
+    })
 }

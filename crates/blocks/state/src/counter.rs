@@ -111,11 +111,11 @@ impl Tally {
         };
         let has_ended = ends_at.is_none() && store.has_counter_lifetimes();
         for (at, item) in items.into_iter().enumerate() {
+            let Some(item) = item else { continue };
             // A stripe can outlast its window by a moment.
-            let Some(item) = item.filter(|item| at > 0 || item.expires_at.is_none() || !has_ended)
-            else {
+            if at == 0 && item.expires_at.is_some() && has_ended {
                 continue;
-            };
+            }
             let number = subtotal(Some(item), encryption)?;
             tally.value = Some(tally.value.unwrap_or(0).wrapping_add(number));
             if at == 0 {
@@ -149,8 +149,9 @@ impl Tally {
         let ttl = left.map_or(Ttl::Never, |left| Ttl::After(left.max(LIFETIME_MIN)));
         let mut changes = vec![replacement(part(&self.key, 0), self.etags[0].clone(), value, ttl)];
         for (key, etag) in parts(&self.key).zip(&self.etags).skip(1) {
-            changes
-                .extend(etag.as_ref().map(|etag| Change::Delete(Delete::new(key).if_match(etag))));
+            if let Some(etag) = etag {
+                changes.push(Change::Delete(Delete::new(key).if_match(etag)));
+            }
         }
         if self.ends_at.is_none() && lifetime.is_some() {
             changes.push(replacement(part(&self.key, WINDOW), None, 0, ttl));
@@ -310,7 +311,7 @@ impl AnyStore {
 }
 
 /// An addition that waits for the one before it.
-struct Waiting {
+struct Addition {
     counter: Striped,
     delta: i64,
     deadline: Deadline,
@@ -322,7 +323,7 @@ type Name = (Arc<str>, String);
 
 /// The additions that wait. A counter has an entry while a task writes it.
 #[derive(Default)]
-pub(crate) struct Additions(Mutex<HashMap<Name, Vec<Waiting>>>);
+pub(crate) struct Additions(Mutex<HashMap<Name, Vec<Addition>>>);
 
 impl Additions {
     /// Adds `delta` together with the other additions that wait.
@@ -335,9 +336,9 @@ impl Additions {
         let (answer, result) = oneshot::channel();
         let name = (Arc::clone(store), counter.key.clone());
         let is_first = {
-            let mut all = self.0.lock();
-            let is_first = !all.contains_key(&name);
-            all.entry(name.clone()).or_default().push(Waiting {
+            let mut waiting = self.0.lock();
+            let is_first = !waiting.contains_key(&name);
+            waiting.entry(name.clone()).or_default().push(Addition {
                 counter: counter.clone(),
                 delta,
                 deadline,
@@ -355,11 +356,11 @@ impl Additions {
     async fn write(self: Arc<Self>, name: Name) {
         loop {
             let batch = {
-                let mut all = self.0.lock();
-                let mut batch = all.get_mut(&name).map(std::mem::take).unwrap_or_default();
+                let mut waiting = self.0.lock();
+                let mut batch = waiting.get_mut(&name).map(std::mem::take).unwrap_or_default();
                 batch.retain(|addition| !addition.answer.is_closed());
                 if batch.is_empty() {
-                    all.remove(&name);
+                    waiting.remove(&name);
                 }
                 batch
             };

@@ -1,7 +1,9 @@
 //! What holds for random changes, and for two searches that see different things.
 
 use super::{Case, DUE, database, record};
-use crate::{Occasion, Rule, Setup, Unchecked, Verdict, review::merge_searches, survey::Found};
+use crate::{
+    Occasion, Rule, Setup, Unchecked, Verdict, review::merge_searches, survey::SearchResult,
+};
 use outrigger_kernel::{Wall, World};
 use outrigger_server::queues::{Backlog, Content, Place, Queue, Work};
 use outrigger_sim::SimWorld;
@@ -98,7 +100,7 @@ fn work_that_was_seen_is_gone_only_when_a_second_search_says_so() {
     let with = |work| Case::removal(Content::Outbox(database("one")), work).facts.backlog;
     let merged = |backlog, is_complete: bool| {
         let ordered_failure = (!is_complete).then_some(Unchecked::Timeout);
-        let second = Found { backlog, ordered_failure, ..Found::default() };
+        let second = SearchResult { backlog, ordered_failure, ..SearchResult::default() };
         Vec::from_iter(merge_searches(&with(DUE), &second, Wall(10)).iter().map(|it| it.work))
     };
     assert_eq!(merged(Vec::new(), true), []);

@@ -72,7 +72,7 @@ impl Facilities for AppFacilities<'_> {
 
     fn running(&self) -> Option<Arc<Components>> {
         let sidecars = self.node.sidecars();
-        let sidecar = sidecars.iter().find(|one| one.app_id() == self.app.id)?;
+        let sidecar = sidecars.iter().find(|sidecar| sidecar.app_id() == self.app.id)?;
         Some(sidecar.host().components.load_full())
     }
 

@@ -28,7 +28,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
         let targets = &resource.targets;
         let resource = &resource.head.name;
         for name in targets.components.keys() {
-            let component = components().find(|one| one.head.name == *name);
+            let component = components().find(|component| component.head.name == *name);
             let takes_policies = |found: &Component| {
                 matches!(
                     Block::of(&found.type_name),

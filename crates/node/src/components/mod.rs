@@ -149,8 +149,9 @@ pub(super) async fn build(
     builder.add_pipelines(&components)?;
     builder.assembly.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
     // Restore the order of the files; components were built in dependency order.
-    let position =
-        |one: &Registered| components.iter().position(|component| component.head.name == one.name);
+    let position = |built: &Registered| {
+        components.iter().position(|component| component.head.name == built.name)
+    };
     builder.assembly.built.registered.sort_by_key(position);
     for body in bodies {
         builder.add_document(body)?;

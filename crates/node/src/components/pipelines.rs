@@ -39,8 +39,8 @@ pub(crate) fn component_of<'c>(
 ) -> Result<&'c Component, Failure> {
     let Handler { name, type_name, .. } = handler;
     let refuse = |why: &str| Err(refused(handler, place, &why));
-    let mut named = components.iter().filter(|one| one.head.name == *name);
-    let Some(component) = named.clone().find(|one| one.type_name == *type_name) else {
+    let mut named = components.iter().filter(|component| component.head.name == *name);
+    let Some(component) = named.clone().find(|component| component.type_name == *type_name) else {
         return refuse(&match named.next() {
             Some(other) => format!("the component {name} has the type {}", other.type_name),
             None => format!("there is no component {name} of type {type_name}"),
@@ -66,7 +66,8 @@ impl Builder<'_> {
         let [(api_place, before_api), (app_place, before_app)] = of(self.configuration, self.app);
         self.assembly.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
         self.assembly.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
-        let served = components.iter().filter(|one| TYPES.contains(&one.type_name.as_str()));
+        let served =
+            components.iter().filter(|component| TYPES.contains(&component.type_name.as_str()));
         for component in served {
             let name = &component.head.name;
             let kind = &component.type_name;
@@ -85,8 +86,9 @@ impl Builder<'_> {
         }
         // Not an error, as in Dapr: the gRPC port may be out of reach in another way.
         if self.app.api.api_token.is_none() && self.app.gateway.is_none() {
-            let guard = components.iter().find(|one| {
-                one.is_guard() && before_api.iter().any(|handler| handler.name == one.head.name)
+            let guard = components.iter().find(|component| {
+                component.is_guard()
+                    && before_api.iter().any(|handler| handler.name == component.head.name)
             });
             self.assembly.notices.extend(guard.map(|guard| {
                 format!(

@@ -48,8 +48,11 @@ impl Node {
     /// Whether another program serves the component `name` of the app `app_id`, or of the first app.
     pub(crate) fn is_plugged(&self, app_id: Option<&str>, name: &str) -> bool {
         let sidecars = self.sidecars();
-        let sidecar = sidecars.iter().find(|one| app_id.is_none_or(|id| one.app_id() == id));
-        sidecar.is_some_and(|one| one.host().components.load().of::<Plugged>().contains_key(name))
+        let sidecar =
+            sidecars.iter().find(|sidecar| app_id.is_none_or(|id| sidecar.app_id() == id));
+        sidecar.is_some_and(|sidecar| {
+            sidecar.host().components.load().of::<Plugged>().contains_key(name)
+        })
     }
 }
 

@@ -180,11 +180,11 @@ impl Builder<'_> {
         bodies: &[&Body],
     ) -> Result<(), Failure> {
         self.find_programs(components).await?;
-        let stage = |one: &&Component| {
-            BLOCKS.factory(&one.type_name).map(Factory::stage).unwrap_or_default()
+        let stage = |component: &&Component| {
+            BLOCKS.factory(&component.type_name).map(Factory::stage).unwrap_or_default()
         };
         let (mut stores, mut others): (Vec<_>, Vec<_>) =
-            components.iter().copied().partition(|one| stage(one) == Stage::Secrets);
+            components.iter().copied().partition(|component| stage(component) == Stage::Secrets);
         others.sort_by_key(stage);
         while !stores.is_empty() {
             let store = stores.remove(first_independent(&stores));

@@ -53,7 +53,7 @@ impl Plan {
         let new = Vec::from_iter(
             wanted
                 .iter()
-                .filter_map(|all| all.iter().find(|change| self.reason(change).is_none()))
+                .filter_map(|changes| changes.iter().find(|change| self.reason(change).is_none()))
                 .cloned(),
         );
         let best = self.best();
@@ -105,7 +105,7 @@ impl Plan {
             .iter()
             .find(|change| changes.len() == 1 || rejection.key.as_ref() == Some(&change.key))?;
         // The reason of a change alone stands, so that two reasons do not take turns.
-        if self.reason(blamed).is_some_and(|known| changes.len() > 1 || known == rejection) {
+        if self.reason(blamed).is_some_and(|earlier| changes.len() > 1 || earlier == rejection) {
             return None;
         }
         self.refused.retain(|(change, _)| change != blamed);
@@ -115,8 +115,8 @@ impl Plan {
 
     /// Why resources are not as the controller wants them, by key.
     pub(crate) fn refusals(&self) -> BTreeMap<String, Rejection> {
-        let refusal = |all: &Vec<Change>| {
-            let best = all.first()?;
+        let refusal = |changes: &Vec<Change>| {
+            let best = changes.first()?;
             Some((best.key.clone(), self.reason(best)?.clone()))
         };
         self.wanted().iter().filter_map(refusal).collect()
@@ -152,13 +152,13 @@ impl Plan {
             || self
                 .replaced_defaults
                 .as_ref()
-                .is_none_or(|all| all.iter().any(|name| name == default))
+                .is_none_or(|names| names.iter().any(|name| name == default))
     }
 
     fn is_older(&self, key: &str, version: &Version) -> bool {
-        self.in_force
-            .get(key)
-            .is_some_and(|own| own.uid == version.uid && own.generation > version.generation)
+        self.in_force.get(key).is_some_and(|current| {
+            current.uid == version.uid && current.generation > version.generation
+        })
     }
 
     fn reason(&self, change: &Change) -> Option<&Rejection> {
@@ -167,7 +167,7 @@ impl Plan {
 
     /// The best change of each resource.
     fn best(&self) -> Vec<Change> {
-        self.wanted().into_iter().filter_map(|all| all.into_iter().next()).collect()
+        self.wanted().into_iter().filter_map(|changes| changes.into_iter().next()).collect()
     }
 
     /// For each resource, the changes that would be an improvement, the best first.
@@ -179,7 +179,7 @@ impl Plan {
             if default_name(key).is_some_and(|name| self.is_replaced(name)) {
                 continue;
             }
-            let own = self.in_force.get(key);
+            let current = self.in_force.get(key);
             // The last good version can lag behind this sidecar, and going back might undo a restriction.
             let is_outdated = |version: &Version| {
                 version.generation != offer.item.generation && self.is_older(key, version)
@@ -187,7 +187,7 @@ impl Plan {
             let better = offer
                 .versions
                 .iter()
-                .take_while(|version| Some(*version) != own && !is_outdated(version));
+                .take_while(|version| Some(*version) != current && !is_outdated(version));
             wanted.push(Vec::from_iter(better.map(|candidate| Change {
                 key: key.clone(),
                 version: Some(Arc::clone(candidate)),

@@ -19,18 +19,18 @@ pub(crate) fn refuse_both_names(
     if node.settings.allows_leftovers {
         return Ok(());
     }
-    for one in &components.workflows {
-        let name = &one.head.name;
+    for saga in &components.workflows {
+        let name = &saga.head.name;
         for other in components.workflows.iter().filter(|workflow| workflow.head.name != *name) {
             let other_name = &other.head.name;
             let (relation, may_divide) = if other.new_name(name) == Some(other_name.as_str()) {
                 ("are an old and a new name", false)
-            } else if one.saga.is_some() && other.saga == one.saga {
+            } else if saga.saga.is_some() && other.saga == saga.saga {
                 ("have the same steps", !is_renamed(name, other_name))
             } else {
                 continue;
             };
-            if let Some(topic) = common_topic(one, other, may_divide) {
+            if let Some(topic) = common_topic(saga, other, may_divide) {
                 let what = format!(
                     "the sagas {name} and {other_name} {relation}, and both read the topic {topic}"
                 );
@@ -44,11 +44,11 @@ pub(crate) fn refuse_both_names(
 
 /// A topic that triggers both. If they `may_divide` it, only equal conditions count.
 fn common_topic<'a>(
-    one: &'a WorkflowResource,
+    saga: &'a WorkflowResource,
     other: &WorkflowResource,
     may_divide: bool,
 ) -> Option<&'a str> {
-    one.triggers.iter().find_map(|(_, trigger)| {
+    saga.triggers.iter().find_map(|(_, trigger)| {
         let Trigger::Topic { topic, when, .. } = trigger else { return None };
         let is_common = other.triggers.iter().any(|(_, trigger)| {
             matches!(trigger, Trigger::Topic { topic: other_topic, when: other_when, .. }

@@ -30,7 +30,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(20);
 const REFUSED: &str = "OUTR-0016";
 
 /// Follows the feed of the only app of `node`.
-pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows: bool) {
+pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, applied: Applied, follows: bool) {
     let mut plan = Plan::new(feed.staged().unwrap_or_default());
     plan.aim_at(feed.received.borrow().clone());
     let passed_over = feed.passed_over().unwrap_or_else(|| plan.outdated());
@@ -39,9 +39,9 @@ pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, known: Applied, follows:
     feed.keep_copy(&plan.in_force);
     let reloader = Reloader {
         feed: Arc::clone(feed),
-        started_with: known.configuration.clone(),
+        started_with: applied.configuration.clone(),
         delays: Delays::new(),
-        known,
+        applied,
         plan,
         follows,
         passed_over,
@@ -56,7 +56,7 @@ struct Reloader {
     /// Some parts of a configuration apply only at the start.
     started_with: Configuration,
     delays: Delays,
-    known: Applied,
+    applied: Applied,
     plan: Plan,
     /// Whether hot reload is on.
     follows: bool,
@@ -82,7 +82,7 @@ impl Reloader {
                 _ = sets.changed() => backoff.reset(),
                 () = world.sleep(pause) => {}
                 () = trigger.notified() => {}
-                () = component_appeared(&watched, std::slice::from_ref(&self.known), &*world) => {}
+                () = component_appeared(&watched, std::slice::from_ref(&self.applied), &*world) => {}
             }
         }
     }
@@ -105,18 +105,18 @@ impl Reloader {
             }
             let changes = attempt.unwrap_or_default();
             let follows = self.follows;
-            let sockets = sockets(node, &self.known.sidecar);
+            let sockets = sockets(node, &self.applied.sidecar);
             let trial = async {
                 // Without a change, a pluggable component or a secret store may have become available.
                 if is_rebuild
-                    && sockets == self.known.sockets
+                    && sockets == self.applied.sockets
                     && !self.has_secrets_again(node).await
                 {
                     return None;
                 }
-                let Self { feed, known, plan, delays, passed_over, .. } = self;
+                let Self { feed, applied, plan, delays, passed_over, .. } = self;
                 let trial =
-                    Trial { node, feed, known, plan, changes: &changes, follows, passed_over };
+                    Trial { node, feed, applied, plan, changes: &changes, follows, passed_over };
                 Some(Box::pin(trial.run(delays)).await)
             };
             let outcome = tokio::select! {
@@ -134,7 +134,7 @@ impl Reloader {
                 None => {}
             }
             if is_rebuild {
-                self.known.sockets = sockets;
+                self.applied.sockets = sockets;
             }
         }
         // A gateway reads its certificates again later, and commands in the pod read the resources.
@@ -162,7 +162,7 @@ impl Reloader {
     }
 
     async fn has_secrets_again(&self, node: &Node) -> bool {
-        let sidecar = &self.known.sidecar;
+        let sidecar = &self.applied.sidecar;
         sidecar.secrets().has_recovered(&*node.world, &sidecar.host().components.load_full()).await
     }
 
@@ -178,7 +178,7 @@ impl Reloader {
         if changes.is_empty() {
             parts.push("a pluggable component or a secret store has become available".to_owned());
         }
-        let later = after_restart(&self.known.configuration, &prepared.configuration);
+        let later = after_restart(&self.applied.configuration, &prepared.configuration);
         if !later.is_empty() {
             parts.push(format!("{later} after a restart"));
         }
@@ -191,7 +191,7 @@ impl Reloader {
                 self.feed.keep_passed_over(&self.passed_over);
             }
         }
-        Box::pin(commit(node, &mut self.known, prepared)).await;
+        Box::pin(commit(node, &mut self.applied, prepared)).await;
         Notice::plain(format!("resources reloaded: {}", parts.join(", "))).log();
         finish(node);
         self.record(node).await;
@@ -199,7 +199,7 @@ impl Reloader {
 
     /// Tells later pods what this one runs. No reload depends on that: without the record, a new pod only waits for longer.
     async fn record(&mut self, node: &Node) {
-        let sidecar = &self.known.sidecar;
+        let sidecar = &self.applied.sidecar;
         let settings = sidecar.settings();
         let app = node.changing(AppName::new(&settings.namespace, &settings.id), None);
         let mut replacing = Vec::from_iter(DEFAULTS.map(|(name, _)| name));
@@ -232,7 +232,7 @@ impl Reloader {
 
     fn report(&mut self, node: &Node) {
         let Some(received) = &self.plan.received else { return };
-        let host = self.known.sidecar.host();
+        let host = self.applied.sidecar.host();
         let refused = self.plan.refusals();
         if refused.values().all(|rejection| rejection.cause != Cause::Delay) {
             self.delays.clear();
@@ -246,7 +246,7 @@ impl Reloader {
         let mut refusals = BTreeMap::from_iter(
             left_out(&components).filter_map(|rejection| Some((rejection.key.clone()?, rejection))),
         );
-        let later = after_restart(&self.started_with, &self.known.configuration);
+        let later = after_restart(&self.started_with, &self.applied.configuration);
         if !later.is_empty() {
             for key in self.plan.in_force.keys().filter(|key| is_of_kind(key, "Configuration")) {
                 refusals.insert(

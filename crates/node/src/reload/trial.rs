@@ -31,7 +31,7 @@ pub(super) type Delays = BTreeMap<String, Deadline>;
 pub(super) struct Trial<'a> {
     pub(super) node: &'a Node,
     pub(super) feed: &'a Feed,
-    pub(super) known: &'a Applied,
+    pub(super) applied: &'a Applied,
     pub(super) plan: &'a Plan,
     pub(super) changes: &'a [Change],
     /// Whether hot reload is on.
@@ -42,19 +42,19 @@ pub(super) struct Trial<'a> {
 
 impl Trial<'_> {
     pub(super) async fn run(&self, delays: &mut Delays) -> Result<Prepared, Rejection> {
-        let Self { node, feed, known, .. } = *self;
+        let Self { node, feed, applied, .. } = *self;
         let selection = self.plan.selection(self.changes);
         for change in self.changes {
             self.admit(change, &selection)?;
         }
         let Staged { loaded, configuration, issues } =
-            pod_resources::read(feed, node, known.sidecar.settings(), &selection)
+            pod_resources::read(feed, node, applied.sidecar.settings(), &selection)
                 .map_err(|error| feed.rejection(error))?;
         self.delay(&loaded, delays)?;
-        let prepared = prepare(node, known, loaded, configuration, issues)
+        let prepared = prepare(node, applied, loaded, configuration, issues)
             .await
             .map_err(|error| feed.rejection(error))?;
-        let working = known.sidecar.host().components.load_full();
+        let working = applied.sidecar.host().components.load_full();
         self.keep_components(&working, &prepared.built.components)?;
         self.keep_actors(&working, &prepared.built.components, &selection)?;
         let is_renamed =
@@ -85,7 +85,7 @@ impl Trial<'_> {
     /// Holds back what may well be undone in a moment.
     fn delay(&self, loaded: &Loaded, delays: &mut Delays) -> Result<(), Rejection> {
         let world = &*self.node.world;
-        let guards = vanished_guards(&self.known.loaded, loaded).into_iter().map(|guard| {
+        let guards = vanished_guards(&self.applied.loaded, loaded).into_iter().map(|guard| {
             (
                 format!(
                     "the protection {} stays for a moment, in case it is being replaced",

@@ -11,25 +11,37 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-/// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
-pub(super) fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
-    /// The name of an access policy, or that of a route with each of its guarded paths and methods, once for each policy.
-    fn guards(resource: &Resource) -> Vec<(&str, &str, Option<&str>, usize)> {
-        let name = resource.head().name.as_str();
-        match &resource.body {
-            Body::WorkflowAccessPolicy(_) => vec![(name, "", None, 0)],
-            Body::Gateway(route) => route
-                .guarded_rules()
-                .flat_map(|rule| {
-                    (0..route.rule_options(rule).policies.len()).map(move |nth| (rule, nth))
-                })
-                .flat_map(|(rule, nth)| {
-                    rule.matches.iter().map(move |one| (name, &*one.path, one.method, nth))
-                })
-                .collect(),
-            _ => Vec::new(),
+/// An access policy, or one of the policies on one path and method of a route.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Guard<'a> {
+    /// The name of its document.
+    name: &'a str,
+    path: &'a str,
+    method: Option<&'a str>,
+    /// The position of the policy among those of its rule.
+    position: usize,
+}
+
+fn guards(resource: &Resource) -> Vec<Guard<'_>> {
+    let name = resource.head().name.as_str();
+    let route = match &resource.body {
+        Body::WorkflowAccessPolicy(_) => return vec![Guard { name, ..Guard::default() }],
+        Body::Gateway(route) => route,
+        _ => return Vec::new(),
+    };
+    let mut guards = Vec::new();
+    for rule in route.guarded_rules() {
+        for position in 0..route.rule_options(rule).policies.len() {
+            for matcher in &rule.matches {
+                guards.push(Guard { name, path: &matcher.path, method: matcher.method, position });
+            }
         }
     }
+    guards
+}
+
+/// The documents of `old` with a guard that `new` lacks. Without a guard something is open, rather than missing.
+pub(super) fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Resource> {
     let kept: BTreeSet<_> = new.resources.iter().flat_map(guards).collect();
     old.resources
         .iter()
@@ -38,13 +50,13 @@ pub(super) fn vanished_guards<'a>(old: &'a Loaded, new: &Loaded) -> Vec<&'a Reso
 }
 
 /// Refuses resources in which a protection seems to be missing by accident.
-pub(super) fn refuse_losses(known: &Applied, loaded: &Loaded) -> Result<(), Failure> {
+pub(super) fn refuse_losses(applied: &Applied, loaded: &Loaded) -> Result<(), Failure> {
     // A template that fails may leave comments and `---`.
     let files: BTreeSet<_> =
         loaded.resources.iter().map(|resource| &resource.origin.file).collect();
     let is_emptied =
         |guard: &&Resource| !files.contains(&guard.origin.file) && guard.origin.file.exists();
-    if let Some(guard) = vanished_guards(&known.loaded, loaded).into_iter().find(is_emptied) {
+    if let Some(guard) = vanished_guards(&applied.loaded, loaded).into_iter().find(is_emptied) {
         let what =
             format!("the file has no resource left, and had the protection {}", guard.head().name);
         let failure = Failure::new("OUTR-0158", Exit::Usage, what).at(guard.origin.file.display());
@@ -91,26 +103,26 @@ impl Ending {
 
 /// Refuses a file whose protections change while it ends more abruptly than the one in force, as a half-written file does.
 pub(super) fn refuse_cut_files(
-    known: &Applied,
+    applied: &Applied,
     loaded: &Loaded,
     configuration: &Configuration,
 ) -> Result<(), Failure> {
     let mut changed = Vec::from_iter(
-        vanished_guards(&known.loaded, loaded).into_iter().map(|guard| &*guard.origin.file),
+        vanished_guards(&applied.loaded, loaded).into_iter().map(|guard| &*guard.origin.file),
     );
     let now = BTreeMap::from_iter(protections(loaded));
-    for (component @ (file, _), had) in protections(&known.loaded) {
-        changed.extend(
-            now.get(&component)
-                .is_some_and(|has| had.iter().any(|entry| !has.contains(entry)))
-                .then_some(file),
-        );
+    for (component @ (file, _), had) in protections(&applied.loaded) {
+        if let Some(has) = now.get(&component)
+            && had.iter().any(|entry| !has.contains(entry))
+        {
+            changed.push(file);
+        }
     }
-    if restrictions(&known.configuration) != restrictions(configuration) {
-        changed.extend(known.sidecar.settings().configuration.iter().map(PathBuf::as_path));
+    if restrictions(&applied.configuration) != restrictions(configuration) {
+        changed.extend(applied.sidecar.settings().configuration.iter().map(PathBuf::as_path));
     }
     let is_cut = |file: &&Path| {
-        file.exists() && known.endings.get(*file).is_some_and(|before| Ending::of(file) < *before)
+        file.exists() && applied.endings.get(*file).is_some_and(|before| Ending::of(file) < *before)
     };
     let Some(file) = changed.into_iter().find(is_cut) else { return Ok(()) };
     let failure = Failure::new(
@@ -147,8 +159,8 @@ fn restrictions(of: &Configuration) -> impl PartialEq {
 }
 
 /// Whether a file with resources in force has been emptied just now. One that stays empty must not delay every later reload.
-pub(super) fn has_emptied_file(known: &[Applied], world: &dyn World) -> bool {
-    let resources = known.iter().flat_map(|known| &known.loaded.resources);
+pub(super) fn has_emptied_file(apps: &[Applied], world: &dyn World) -> bool {
+    let resources = apps.iter().flat_map(|applied| &applied.loaded.resources);
     let files: BTreeSet<_> = resources.map(|resource| &resource.origin.file).collect();
     let now = UNIX_EPOCH + Duration::from_millis(world.host_wall().0);
     let is_recent = |modified| now.duration_since(modified).unwrap_or_default() < EMPTIED_FOR;

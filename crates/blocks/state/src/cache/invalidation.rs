@@ -79,6 +79,15 @@ impl Drop for Writing {
     }
 }
 
+/// The last read of the log that has succeeded.
+#[derive(Clone, Copy)]
+struct LastRead {
+    revision: u64,
+    began: Mono,
+    /// The same moment by the store's clock.
+    store_time: Wall,
+}
+
 impl Cache {
     /// Begins a write of `keys` to the store, once none of them has a pending write, which would overwrite it.
     ///
@@ -165,14 +174,14 @@ impl Cache {
 
     pub(super) async fn follow_log(&self) -> Infallible {
         let world = self.world();
-        let mut read = None;
+        let mut last_read = None;
         let mut changes = self.space.watch(INVALIDATIONS.range(&(self.settings.store.clone(),)));
         loop {
             let began = world.mono();
-            let time = self.space.now();
-            let reading = within(world, Deadline(began.plus(KEPT / 4)), self.read_log(read));
+            let store_time = self.space.now();
+            let reading = within(world, Deadline(began.plus(KEPT / 4)), self.read_log(last_read));
             if let Ok(Ok(revision)) = reading.await {
-                read = Some((revision, began, time));
+                last_read = Some(LastRead { revision, began, store_time });
                 self.trusted_until.store(began.plus(TRUSTED_FOR).0, SeqCst);
             }
             world.sleep(READ_INTERVAL_MIN).await;
@@ -182,20 +191,17 @@ impl Cache {
         }
     }
 
-    /// Evicts what has been invalidated since the revision that was `read`, at its time. Returns the new revision.
-    async fn read_log(&self, read: Option<(u64, Mono, Wall)>) -> Result<u64, StoreFault> {
+    /// Evicts what has been invalidated since the `last_read`. Returns the new revision.
+    async fn read_log(&self, last_read: Option<LastRead>) -> Result<u64, StoreFault> {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let backlog = Some(backlog(&*snapshot, self.queue().await?).await?.0);
         self.backlog.send_if_modified(|known| std::mem::replace(known, backlog) != backlog);
         // Entries expire by the store's clock, which may jump.
-        let age = |began, time: Wall| {
-            self.world()
-                .mono()
-                .since(began)
-                .max(Duration::from_millis(self.space.now().0.abs_diff(time.0)))
+        let age = |read: &LastRead| {
+            let by_store = Duration::from_millis(self.space.now().0.abs_diff(read.store_time.0));
+            self.world().mono().since(read.began).max(by_store)
         };
-        let Some((revision, ..)) = read.filter(|(_, began, time)| age(*began, *time) < KEPT / 2)
-        else {
+        let Some(LastRead { revision, .. }) = last_read.filter(|read| age(read) < KEPT / 2) else {
             self.evict_all();
             return Ok(snapshot.revision());
         };

@@ -24,6 +24,14 @@ pub(crate) struct QueueChoice {
     siblings: Vec<String>,
 }
 
+/// The queue that a cache of the app has chosen for a store.
+struct EarlierChoice {
+    cache: String,
+    store: String,
+    queue: String,
+    revision: u64,
+}
+
 impl QueueChoice {
     pub(crate) fn new(settings: &CacheSettings, store: &AnyStore, siblings: Vec<String>) -> Self {
         let (app, name) = settings.owner.clone();
@@ -55,24 +63,42 @@ impl QueueChoice {
     /// In order of preference: the queue that this cache has chosen before; that of its own name, if 0.3 has used it; the
     /// queue of a removed cache of the same store; a new one.
     async fn choose(&self, snapshot: &dyn Snapshot) -> Result<String, StoreFault> {
-        let (app, own, store) = &self.key;
-        let known =
-            Scan::new(snapshot, &CACHE_QUEUES, CACHE_QUEUES.range(&(app.clone(),))).rows().await?;
-        let (same, other): (Vec<_>, Vec<_>) =
-            known.iter().partition(|row| self.store.is(&row.key.2, row.value.place));
-        if let Some(row) =
-            same.iter().filter(|row| row.key.1 == *own).max_by_key(|row| row.key == self.key)
-        {
-            return Ok(row.value.name.clone());
+        let (app, cache, store) = &self.key;
+        let range = CACHE_QUEUES.range(&(app.clone(),));
+        let mut of_this_store = Vec::new();
+        let mut of_other_stores = Vec::new();
+        for row in Scan::new(snapshot, &CACHE_QUEUES, range).rows().await? {
+            let (_, chooser, store_name) = row.key;
+            let is_of_this_store = self.store.is(&store_name, row.value.place);
+            let choice = EarlierChoice {
+                cache: chooser,
+                store: store_name,
+                queue: row.value.name,
+                revision: row.revision,
+            };
+            if is_of_this_store {
+                of_this_store.push(choice);
+            } else {
+                of_other_stores.push(choice);
+            }
         }
+        let of_this_cache = of_this_store.iter().filter(|choice| choice.cache == *cache);
+        if let Some(choice) = of_this_cache.max_by_key(|choice| choice.store == *store) {
+            return Ok(choice.queue.clone());
+        }
+
         // A cache of another store may have inherited the queue of this name.
-        let is_a_siblings = |queue: &str| {
-            other.iter().any(|row| row.value.name == queue && self.siblings.contains(&row.key.1))
+        let belongs_to_sibling = |queue: &str| {
+            of_other_stores
+                .iter()
+                .any(|choice| choice.queue == queue && self.siblings.contains(&choice.cache))
         };
         let mut used = Scan::new(snapshot, &WRITTEN, WRITTEN.range(&(app.clone(),))).rows().await?;
-        used.retain(|row| !is_a_siblings(&row.key.1) && !self.siblings.contains(&row.key.1));
-        if used.iter().any(|row| row.key.1 == *own) {
-            return Ok(own.clone());
+        used.retain(|Row { key: (_, queue), .. }| {
+            !belongs_to_sibling(queue) && !self.siblings.contains(queue)
+        });
+        if used.iter().any(|Row { key: (_, queue), .. }| queue == cache) {
+            return Ok(cache.clone());
         }
         used.sort_by_key(|row| row.revision);
         for Row { key: queue, .. } in used.iter().rev() {
@@ -80,18 +106,20 @@ impl QueueChoice {
                 return Ok(queue.1.clone());
             }
         }
+
         // A predecessor may have no write to show yet.
-        let has_no_other_store = |queue: &str| other.iter().all(|row| row.value.name != queue);
-        let predecessor = same
+        let has_no_other_store =
+            |queue: &str| of_other_stores.iter().all(|choice| choice.queue != queue);
+        let predecessor = of_this_store
             .iter()
-            .filter(|row| {
-                !self.siblings.contains(&row.key.1) && has_no_other_store(&row.value.name)
+            .filter(|choice| {
+                !self.siblings.contains(&choice.cache) && has_no_other_store(&choice.queue)
             })
-            .max_by_key(|row| row.revision);
+            .max_by_key(|choice| choice.revision);
         Ok(match predecessor {
-            Some(row) => row.value.name.clone(),
-            None if is_a_siblings(own) => format!("{own}@{store}"),
-            None => own.clone(),
+            Some(choice) => choice.queue.clone(),
+            None if belongs_to_sibling(cache) => format!("{cache}@{store}"),
+            None => cache.clone(),
         })
     }
 

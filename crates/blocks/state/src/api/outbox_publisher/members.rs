@@ -107,7 +107,7 @@ impl Shared {
             let sent_at = self.world.mono();
             let has_joined = self.backlog().member_until.is_some();
             let beat = |all: &mut Members| {
-                all.remove(|one| missed.get(one).is_some_and(|times| *times >= MISSED_MAX));
+                all.remove(|member| missed.get(member).is_some_and(|times| *times >= MISSED_MAX));
                 match all.members.iter_mut().find(|member| member.id == id) {
                     Some(own) => own.heartbeats += 1,
                     // The leader scans again, for records that were written since the removal.
@@ -123,7 +123,9 @@ impl Shared {
                     self.backlog().member_until = Some(sent_at.plus(LEASE));
                     self.backlog().leads = all.is_led_by(id);
                     self.changed.notify_one();
-                    let count = |one: &Member| (*one, missed.get(one).map_or(1, |times| times + 1));
+                    let count = |member: &Member| {
+                        (*member, missed.get(member).map_or(1, |times| times + 1))
+                    };
                     missed = all.members.iter().map(count).collect();
                     let now = all.is_led_by(id).then_some(all.departures);
                     if std::mem::replace(&mut departures, now) != now && now.is_some() {
@@ -145,7 +147,7 @@ impl Shared {
 
     /// Leaves the list, so that the others take over at once. Returns whether it was the last.
     pub(super) async fn leave(&self) -> bool {
-        let left = self.change_members(|all| all.remove(|one| one.id == self.id())).await;
+        let left = self.change_members(|all| all.remove(|member| member.id == self.id())).await;
         if let Err(why) = &left {
             tracing::debug!(%why, "the outbox could not leave; the others will remove it");
         }

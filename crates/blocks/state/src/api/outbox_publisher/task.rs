@@ -404,7 +404,8 @@ impl Task<'_> {
         let members = self.shared.known_members().await?;
         loop {
             let page = self.shared.list(next.as_deref(), PAGE).await?;
-            for Listed { key, item } in page.entries.into_iter().filter(|one| *one.key > *after) {
+            for Listed { key, item } in page.entries.into_iter().filter(|entry| *entry.key > *after)
+            {
                 let Some(Origin { time, publisher: owner, has_scope }) = self.shared.origin(&key)
                 else {
                     continue;
