@@ -76,10 +76,11 @@ fn quote_inexact(json: &str) -> Option<String> {
             b'"' => is_text = !is_text,
             b'-' | b'0'..=b'9' if !is_text => {
                 length =
-                    bytes[at..].iter().take_while(|it| b"+-.eE0123456789".contains(it)).count();
+                    bytes[at..].iter().take_while(|byte| b"+-.eE0123456789".contains(byte)).count();
                 let number = &json[at..at + length];
                 let is_exact = number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok();
-                if !is_exact && number.parse().is_ok_and(|it: f64| it.abs() >= 2_f64.powi(53)) {
+                if !is_exact && number.parse().is_ok_and(|float: f64| float.abs() >= 2_f64.powi(53))
+                {
                     quoted.extend([&json[copied..at], "\"", number, "\""]);
                     copied = at + length;
                 }

@@ -1,6 +1,9 @@
 //! Compiles a `.proto` file with its imports.
 
-use crate::imports::{self, Imports, Search};
+use crate::{
+    LoadError,
+    imports::{self, Imports, Search},
+};
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use protox::{Compiler, Error};
 use std::{
@@ -14,14 +17,16 @@ const DETAILS: &str = "google/rpc/error_details.proto";
 pub(crate) fn compile(
     proto: &Path,
     search: Search,
-) -> Result<(FileDescriptor, Vec<PathBuf>), String> {
-    let failed = |cause: &dyn ToString| format!("{}: {}", proto.display(), cause.to_string());
+) -> Result<(FileDescriptor, Vec<PathBuf>), LoadError> {
+    let failed = |cause| LoadError::Path { file: proto.to_owned(), cause };
     // Links are kept, as a mounted ConfigMap changes by them. With `..`, the ancestors of a path would not be those above it.
     let climbs = proto.iter().any(|part| part == "..");
     let path = if climbs { fs::canonicalize(proto) } else { std::path::absolute(proto) };
-    let path = path.map_err(|error| failed(&error))?;
-    let name = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file());
-    let name = name.ok_or_else(|| failed(&"there is no such file"))?;
+    let path = path.map_err(failed)?;
+    let name = match path.file_name().and_then(|name| name.to_str()) {
+        Some(name) if path.is_file() => name,
+        _ => return Err(LoadError::NoFile(proto.to_owned())),
+    };
     let mut imports = Imports::new(&path, search);
     let mut compiled = open(name, &imports);
     // The wide search guesses, so it must have no say about a file that compiles without it.
@@ -29,10 +34,11 @@ pub(crate) fn compile(
         imports = Imports::new(&path, Search::Wide);
         compiled = open(name, &imports);
     }
-    let mut compiler = compiled.map_err(|error| explain(&error, proto, &imports))?;
+    let mut compiler =
+        compiled.map_err(|error| LoadError::Compiler(explain(&error, proto, &imports)))?;
     // An `Any` may hold these without an import. One that conflicts with the user's own is left out.
-    let known = ["any", "empty", "field_mask", "struct", "timestamp", "wrappers"];
-    for name in known
+    let well_known = ["any", "empty", "field_mask", "struct", "timestamp", "wrappers"];
+    for name in well_known
         .map(|name| format!("google/protobuf/{name}.proto"))
         .iter()
         .map(String::as_str)
@@ -40,7 +46,7 @@ pub(crate) fn compile(
     {
         drop(compiler.open_file(name));
     }
-    let named = std::path::absolute(proto).map_err(|error| failed(&error))?;
+    let named = std::path::absolute(proto).map_err(failed)?;
     let as_named = |import: &str| {
         if import == name {
             return Some(named.clone());
@@ -54,10 +60,11 @@ pub(crate) fn compile(
     for entry in pool.all_messages().filter(MessageDescriptor::is_map_entry) {
         let file = entry.parent_file();
         if let Some((path, line)) = imports.path(file.name()).zip(line_of(&file, entry.path())) {
-            return Err(format!("{}:{line}: write map<..> instead of map_entry", path.display()));
+            return Err(LoadError::MapEntry { file: path, line });
         }
     }
-    Ok((pool.get_file_by_name(name).ok_or_else(|| failed(&"it is empty"))?, files))
+    let main = pool.get_file_by_name(name).ok_or_else(|| LoadError::Empty(proto.to_owned()))?;
+    Ok((main, files))
 }
 
 /// The line of the declaration at `path`.
@@ -90,5 +97,6 @@ fn explain(error: &Error, proto: &Path, imports: &Imports) -> String {
 /// The path of `name` in a folder above `main` that leads to the same file as `read`.
 fn way_to(main: &Path, read: &Path, name: &str) -> Option<PathBuf> {
     let real = fs::canonicalize(read).ok()?;
-    imports::above(main, name).find(|path| fs::canonicalize(path).is_ok_and(|it| it == real))
+    imports::above(main, name)
+        .find(|path| fs::canonicalize(path).is_ok_and(|target| target == real))
 }

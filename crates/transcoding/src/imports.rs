@@ -86,7 +86,8 @@ impl Imports {
     fn parse(&self, name: &str, path: &Path) -> Result<File, Error> {
         let paths = &mut self.seen.borrow_mut().paths;
         // A file that is imported by two names would declare everything twice.
-        if let Some((first, _)) = paths.iter().find(|(first, it)| *it == path && *first != name) {
+        if let Some((first, _)) = paths.iter().find(|(first, read)| *read == path && *first != name)
+        {
             return Ok(alias(name, first));
         }
         paths.insert(name.to_owned(), path.to_owned());
@@ -98,7 +99,9 @@ impl Imports {
     }
 
     fn search_widely(&self, name: &str) -> Option<Result<File, Error>> {
-        if let Some(path) = INCLUDED.iter().find_map(|it| self.find(&format!("{it}/{name}"))) {
+        if let Some(path) =
+            INCLUDED.iter().find_map(|folder| self.find(&format!("{folder}/{name}")))
+        {
             return Some(self.parse(name, &path));
         }
         // One folder has to match, since names such as `common.proto` are everywhere.

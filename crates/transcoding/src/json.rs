@@ -32,24 +32,26 @@ impl Writer {
 
     pub(crate) fn value(&mut self, value: &Value, kind: &Kind) -> io::Result<()> {
         match value {
-            Value::Bool(it) => write!(self.out, "{it}"),
-            Value::I32(it) => write!(self.out, "{it}"),
-            Value::U32(it) => write!(self.out, "{it}"),
+            Value::Bool(boolean) => write!(self.out, "{boolean}"),
+            Value::I32(number) => write!(self.out, "{number}"),
+            Value::U32(number) => write!(self.out, "{number}"),
             // Outside of any message, which `response_body` can ask for, grpc-gateway leaves out the quotes.
-            Value::I64(it) if self.depth == 0 => write!(self.out, "{it}"),
-            Value::U64(it) if self.depth == 0 => write!(self.out, "{it}"),
-            Value::I64(it) => write!(self.out, "\"{it}\""),
-            Value::U64(it) => write!(self.out, "\"{it}\""),
-            Value::F32(it) => float(&mut self.out, *it),
-            Value::F64(it) => float(&mut self.out, *it),
-            Value::String(it) => self.text(it),
-            Value::Bytes(it) => self.text(&BASE64_STANDARD.encode(it)),
+            Value::I64(number) if self.depth == 0 => write!(self.out, "{number}"),
+            Value::U64(number) if self.depth == 0 => write!(self.out, "{number}"),
+            Value::I64(number) => write!(self.out, "\"{number}\""),
+            Value::U64(number) => write!(self.out, "\"{number}\""),
+            Value::F32(number) => float(&mut self.out, *number),
+            Value::F64(number) => float(&mut self.out, *number),
+            Value::String(text) => self.text(text),
+            Value::Bytes(bytes) => self.text(&BASE64_STANDARD.encode(bytes)),
             Value::EnumNumber(number) => {
-                match kind.as_enum().and_then(|it| it.get_value(*number)) {
-                    Some(it) if it.parent_enum().full_name() == "google.protobuf.NullValue" => {
+                match kind.as_enum().and_then(|values| values.get_value(*number)) {
+                    Some(declared)
+                        if declared.parent_enum().full_name() == "google.protobuf.NullValue" =>
+                    {
                         write!(self.out, "null")
                     }
-                    Some(it) => self.text(it.name()),
+                    Some(declared) => self.text(declared.name()),
                     None => write!(self.out, "{number}"),
                 }
             }
@@ -63,8 +65,9 @@ impl Writer {
                 write!(self.out, "]")
             }
             Value::Map(map) => {
-                let kind =
-                    kind.as_message().map_or(Kind::String, |it| it.map_entry_value_field().kind());
+                let kind = kind
+                    .as_message()
+                    .map_or(Kind::String, |entry| entry.map_entry_value_field().kind());
                 // The same message gives the same bytes, which caches rely on.
                 let mut entries: Vec<_> = map.iter().collect();
                 entries.sort_by_key(|(key, _)| *key);
@@ -112,7 +115,9 @@ impl Writer {
             matches!(name, "Any" | "Duration" | "FieldMask" | "Struct" | "Timestamp")
                 || name.ends_with("Value") && name != "EnumValue";
         let is_object = type_url.is_some() || !has_own_form;
-        self.out.extend(is_object.then_some(b'{'));
+        if is_object {
+            self.out.push(b'{');
+        }
         if let Some(type_url) = type_url {
             self.key("@type")?;
             self.text(type_url)?;
@@ -122,8 +127,7 @@ impl Writer {
         }
         if name == "Any" {
             self.any(&message.transcode_to()?, descriptor.parent_pool())?;
-        } else if let Some(wrapped) = descriptor.get_field_by_name("value").filter(|_| has_own_form)
-        {
+        } else if has_own_form && let Some(wrapped) = descriptor.get_field_by_name("value") {
             self.value(&message.get_field(&wrapped), &wrapped.kind())?;
         } else if has_own_form {
             let mut serializer = serde_json::Serializer::with_formatter(&mut self.out, Floats);
@@ -131,7 +135,9 @@ impl Writer {
         } else {
             self.fields(message)?;
         }
-        self.out.extend(is_object.then_some(b'}'));
+        if is_object {
+            self.out.push(b'}');
+        }
         self.depth -= 1;
         Ok(())
     }

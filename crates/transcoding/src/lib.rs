@@ -7,6 +7,7 @@ mod body;
 mod built_in;
 mod call;
 mod compile;
+mod error;
 mod imports;
 mod json;
 mod mask;
@@ -17,6 +18,7 @@ mod status;
 mod template;
 
 pub use call::Call;
+pub use error::{LoadError, RuleError};
 pub use status::Status;
 
 use http::Method;
@@ -42,36 +44,37 @@ impl Transcoder {
     /// Compiles `proto`, with imports from its folder or the nearest one above that has them. An error names file and line.
     ///
     /// An import may be missing if none of its types are used.
-    pub fn load(proto: &Path) -> Result<Self, String> {
+    pub fn load(proto: &Path) -> Result<Self, LoadError> {
         Self::read(proto, imports::Search::Exact)
     }
 
     /// The same for a file whose author must not read this machine's files. An import is built in, or is the file beside `proto` that
     /// has the last part of its name.
-    pub fn load_confined(proto: &Path) -> Result<Self, String> {
+    pub fn load_confined(proto: &Path) -> Result<Self, LoadError> {
         Self::read(proto, imports::Search::Beside)
     }
 
-    fn read(proto: &Path, search: imports::Search) -> Result<Self, String> {
+    fn read(proto: &Path, search: imports::Search) -> Result<Self, LoadError> {
         let (file, files) = compile::compile(proto, search)?;
         let mut routes: Vec<Arc<Route>> = Vec::new();
         for service in file.services() {
             for method in service.methods() {
-                let found = Route::all_of(&method).map_err(|error| {
-                    let line = compile::line_of(&file, method.path()).unwrap_or(1);
-                    let name = method.name();
-                    format!("{}:{line}: google.api.http of {name}: {error}", proto.display())
+                let bindings = Route::all_of(&method).map_err(|cause| LoadError::Rule {
+                    file: proto.to_owned(),
+                    line: compile::line_of(&file, method.path()).unwrap_or(1),
+                    method: method.name().to_owned(),
+                    cause,
                 })?;
-                routes.extend(found.into_iter().map(Arc::new));
+                routes.extend(bindings.into_iter().map(Arc::new));
             }
         }
         if routes.is_empty() {
-            return Err(format!("{}: it has no service with a method", proto.display()));
+            return Err(LoadError::NoMethod(proto.to_owned()));
         }
         // The last declaration wins, as in grpc-gateway, for which existing files are written. But a custom verb comes first, or
         // `/books/{id}` would take `7:archive` for an id.
         routes.reverse();
-        routes.sort_by_key(|it| !it.template.has_verb());
+        routes.sort_by_key(|route| !route.template.has_verb());
         Ok(Self { routes, files, message_max: MESSAGE_MAX })
     }
 
@@ -91,11 +94,11 @@ impl Transcoder {
     #[must_use]
     pub fn serves(&self, name: &str, verb: Option<&str>, path: &str, is_prefix: bool) -> bool {
         let path = path.trim_start_matches('/');
-        self.routes.iter().any(|it| {
-            route::grpc_path(&it.method).trim_start_matches('/').eq_ignore_ascii_case(name)
-                && it.verb.as_ref().zip(verb).is_none_or(|(own, verb)| own.as_str() == verb)
-                && (it.template.capture(path).is_some()
-                    || is_prefix && it.template.matches_under(path))
+        self.routes.iter().any(|candidate| {
+            route::grpc_path(&candidate.method).trim_start_matches('/').eq_ignore_ascii_case(name)
+                && candidate.verb.as_ref().zip(verb).is_none_or(|(own, verb)| own.as_str() == verb)
+                && (candidate.template.capture(path).is_some()
+                    || is_prefix && candidate.template.matches_under(path))
         })
     }
 

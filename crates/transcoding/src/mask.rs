@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 const FIELD_MASK: &str = "google.protobuf.FieldMask";
 
 fn is_mask(field: &FieldDescriptor) -> bool {
-    parameters::single_message(field).is_some_and(|it| it.full_name() == FIELD_MASK)
+    parameters::single_message(field).is_some_and(|message| message.full_name() == FIELD_MASK)
 }
 
 /// Names the members of the body in the message's only field mask, unless the query has set it. Without that, a server would clear all other fields.
@@ -36,14 +36,14 @@ pub(crate) fn imply(
     let mut size = 0;
     while let Some((prefix, within, value)) = open.pop() {
         // The members of a `Struct` or `Value` have no declaration, and are named as they come.
-        let within = within.filter(|it| {
-            !matches!(it.full_name(), "google.protobuf.Struct" | "google.protobuf.Value")
+        let within = within.filter(|message| {
+            !matches!(message.full_name(), "google.protobuf.Struct" | "google.protobuf.Value")
         });
         for (key, value) in value.as_object().into_iter().flatten() {
             let unknown = || Status::invalid(format!("could not find the field {key:?}"));
             let field = within
                 .as_ref()
-                .map(|it| parameters::field(it, key).ok_or_else(unknown))
+                .map(|message| parameters::field(message, key).ok_or_else(unknown))
                 .transpose()?;
             let path =
                 format!("{prefix}{}", field.as_ref().map_or(key.as_str(), FieldDescriptor::name));
@@ -54,9 +54,9 @@ pub(crate) fn imply(
             let inner = field
                 .as_ref()
                 .and_then(parameters::single_message)
-                .filter(|it| it.full_name() != "google.protobuf.Any");
+                .filter(|message| message.full_name() != "google.protobuf.Any");
             if (field.is_none() || inner.is_some())
-                && value.as_object().is_some_and(|it| !it.is_empty())
+                && value.as_object().is_some_and(|members| !members.is_empty())
             {
                 open.push((path + ".", inner, value));
             } else {
@@ -117,20 +117,22 @@ pub(crate) fn rename_all(
 
 fn declared_path(path: &str, subjects: &[MessageDescriptor]) -> String {
     let first = path.split('.').next().unwrap_or_default();
-    let Some(subject) = subjects.iter().find(|it| parameters::field(it, first).is_some()) else {
+    let Some(subject) = subjects.iter().find(|subject| parameters::field(subject, first).is_some())
+    else {
         return snake_case(path);
     };
     let mut within = Some(subject.clone());
     let mut parts = Vec::new();
     for part in path.split('.') {
         // What is no field keeps its spelling: the key of a map, a member of a `Struct`, or the `*` for the items of a list.
-        let Some(field) = within.as_ref().and_then(|it| parameters::field(it, part)) else {
+        let Some(field) = within.as_ref().and_then(|message| parameters::field(message, part))
+        else {
             parts.push(part.to_owned());
             continue;
         };
         parts.push(field.name().to_owned());
-        within = field.kind().as_message().filter(|_| !field.is_map()).cloned();
-        within.take_if(|it| it.package_name() == "google.protobuf");
+        within = if field.is_map() { None } else { field.kind().as_message().cloned() };
+        within.take_if(|message| message.package_name() == "google.protobuf");
     }
     parts.join(".")
 }

@@ -33,7 +33,7 @@ pub(crate) fn drop_custom(file: &mut FileDescriptorProto) {
 
 fn drop_within(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto]) {
     keep_standard!(&mut *enums);
-    keep_standard!(enums.iter_mut().flat_map(|it| &mut it.value));
+    keep_standard!(enums.iter_mut().flat_map(|declaration| &mut declaration.value));
     keep_standard!(&mut *messages);
     for message in messages {
         keep_standard!(&mut message.field);

@@ -1,6 +1,6 @@
 //! Fields from the variables of a path and the parameters of a query.
 
-use crate::body;
+use crate::{body, error::ParameterError};
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use percent_encoding::percent_decode_str;
 use prost_reflect::{
@@ -19,15 +19,26 @@ pub(crate) fn field(message: &MessageDescriptor, name: &str) -> Option<FieldDesc
 
 /// The type of a field that holds one message.
 pub(crate) fn single_message(field: &FieldDescriptor) -> Option<MessageDescriptor> {
-    field.kind().as_message().filter(|_| !field.is_list() && !field.is_map()).cloned()
+    if field.is_list() || field.is_map() {
+        return None;
+    }
+    field.kind().as_message().cloned()
 }
 
-pub(crate) fn set_paths(mask: &mut DynamicMessage, paths: Vec<String>) -> Result<(), String> {
+pub(crate) fn set_paths(
+    mask: &mut DynamicMessage,
+    paths: Vec<String>,
+) -> Result<(), ParameterError> {
     let paths = Value::List(paths.into_iter().map(Value::String).collect());
-    mask.try_set_field_by_name("paths", paths).map_err(|error| error.to_string())
+    mask.try_set_field_by_name("paths", paths)
+        .map_err(|error| ParameterError::Field(Box::new(error)))
 }
 
-pub(crate) fn from_path(message: &mut DynamicMessage, name: &str, raw: &str) -> Result<(), String> {
+pub(crate) fn from_path(
+    message: &mut DynamicMessage,
+    name: &str,
+    raw: &str,
+) -> Result<(), ParameterError> {
     let parts: Vec<_> = name.split('.').collect();
     let Some((message, field)) = descend(message, &parts)? else { return Ok(()) };
     message.clear_field(&field);
@@ -35,7 +46,7 @@ pub(crate) fn from_path(message: &mut DynamicMessage, name: &str, raw: &str) -> 
     let mut texts = raw.splitn(pieces, ',');
     texts
         .try_for_each(|raw| set(message, &field, None, &decode(raw)?))
-        .map_err(|cause| format!("{name}: {cause}"))
+        .map_err(|cause| cause.of(name))
 }
 
 /// Parameters that name no field, or one within or around those in `taken`, are ignored.
@@ -43,13 +54,13 @@ pub(crate) fn from_query(
     message: &mut DynamicMessage,
     query: &str,
     taken: &[Vec<&str>],
-) -> Result<(), String> {
+) -> Result<(), ParameterError> {
     if query.split('&').count() > PARAMETERS_MAX {
-        return Err(format!("the query has more than {PARAMETERS_MAX} parameters"));
+        return Err(ParameterError::TooMany(PARAMETERS_MAX));
     }
     // Some servers split a query there, so a check in front of this one may have seen other parameters.
     if query.contains(';') {
-        return Err("a semicolon in a query must be written as %3B".to_owned());
+        return Err(ParameterError::Semicolon);
     }
     let mut seen = HashSet::new();
     for pair in query.replace('+', " ").split('&') {
@@ -64,28 +75,28 @@ pub(crate) fn from_query(
         }
         let Some((message, field)) = descend(message, &parts)? else { continue };
         if !field.is_list() && !seen.insert((parts, key.map(str::to_owned))) {
-            return Err(format!("{name}: it is given more than once"));
+            return Err(ParameterError::Repeated.of(&name));
         }
-        set(message, &field, key, &text).map_err(|cause| format!("{name}: {cause}"))?;
+        set(message, &field, key, &text).map_err(|cause| cause.of(&name))?;
     }
     Ok(())
 }
 
-fn decode(raw: &str) -> Result<String, String> {
+fn decode(raw: &str) -> Result<String, ParameterError> {
     let is_escape = |rest: &str| {
-        rest.as_bytes().get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit))
+        rest.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     };
-    let text = percent_decode_str(raw)
-        .decode_utf8()
-        .ok()
-        .filter(|_| raw.split('%').skip(1).all(is_escape));
-    text.map(String::from).ok_or_else(|| format!("{raw:?} is not percent-encoded UTF-8"))
+    // The library lets a `%` without two digits pass as it is.
+    match percent_decode_str(raw).decode_utf8() {
+        Ok(text) if raw.split('%').skip(1).all(is_escape) => Ok(text.into_owned()),
+        _ => Err(ParameterError::Encoding(raw.to_owned())),
+    }
 }
 
 /// The parts of `path`, each as the file spells it if it is a field.
-fn declared_names(message: MessageDescriptor, path: &str) -> Result<Vec<String>, String> {
+fn declared_names(message: MessageDescriptor, path: &str) -> Result<Vec<String>, ParameterError> {
     if path.split('.').count() > DEPTH_MAX {
-        return Err(format!("the name of a parameter has more than {DEPTH_MAX} parts"));
+        return Err(ParameterError::TooDeep(DEPTH_MAX));
     }
     let mut within = Some(message);
     let step = |part| {
@@ -100,19 +111,19 @@ fn declared_names(message: MessageDescriptor, path: &str) -> Result<Vec<String>,
 fn descend<'a>(
     mut message: &'a mut DynamicMessage,
     parts: &[impl AsRef<str>],
-) -> Result<Option<(&'a mut DynamicMessage, FieldDescriptor)>, String> {
+) -> Result<Option<(&'a mut DynamicMessage, FieldDescriptor)>, ParameterError> {
     for (index, name) in parts.iter().map(AsRef::as_ref).enumerate() {
         let Some(field) = message.descriptor().get_field_by_name(name) else { break };
         if let Some(oneof) = field.containing_oneof()
             && oneof.fields().any(|other| other != field && message.has_field(&other))
         {
-            return Err(format!("{name}: another field of the oneof {} is set", oneof.name()));
+            return Err(ParameterError::OneofIsSet(oneof.name().to_owned()).of(name));
         }
         if index + 1 == parts.len() {
             return Ok(Some((message, field)));
         }
         let inner = message.get_field_mut(&field).as_message_mut();
-        message = inner.ok_or_else(|| format!("{name}: it is not a message"))?;
+        message = inner.ok_or_else(|| ParameterError::NoMessage.of(name))?;
     }
     Ok(None)
 }
@@ -122,17 +133,17 @@ fn set(
     field: &FieldDescriptor,
     key: Option<&str>,
     text: &str,
-) -> Result<(), String> {
-    let parse = |kind: Kind, text| {
-        value(&kind, text).ok_or_else(|| format!("{text:?} is no valid {kind:?}"))
+) -> Result<(), ParameterError> {
+    let parse = |kind: Kind, text: &str| {
+        value(&kind, text).ok_or_else(|| ParameterError::Value { text: text.to_owned(), kind })
     };
     match (message.get_field_mut(field), key, field.kind()) {
         (Value::Map(map), Some(key), Kind::Message(entry)) => {
             let key = parse(entry.map_entry_key_field().kind(), key)?.into_map_key();
             map.extend(key.zip(Some(parse(entry.map_entry_value_field().kind(), text)?)));
         }
-        (Value::Map(_), ..) => return Err("a map is given as name[key]=value".to_owned()),
-        (_, Some(_), _) => return Err("it is not a map".to_owned()),
+        (Value::Map(_), ..) => return Err(ParameterError::NoKey),
+        (_, Some(_), _) => return Err(ParameterError::NoMap),
         (Value::List(list), _, kind) => list.push(parse(kind, text)?),
         (single, _, kind) => *single = parse(kind, text)?,
     }
@@ -143,8 +154,12 @@ fn value(kind: &Kind, text: &str) -> Option<Value> {
     // A number that is too large parses as infinity.
     let is_meant = |is_finite: bool| is_finite || matches!(text, "NaN" | "Infinity" | "-Infinity");
     Some(match kind {
-        Kind::Double => Value::F64(text.parse().ok().filter(|it: &f64| is_meant(it.is_finite()))?),
-        Kind::Float => Value::F32(text.parse().ok().filter(|it: &f32| is_meant(it.is_finite()))?),
+        Kind::Double => {
+            Value::F64(text.parse().ok().filter(|number: &f64| is_meant(number.is_finite()))?)
+        }
+        Kind::Float => {
+            Value::F32(text.parse().ok().filter(|number: &f32| is_meant(number.is_finite()))?)
+        }
         Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(text.parse().ok()?),
         Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(text.parse().ok()?),
         Kind::Uint32 | Kind::Fixed32 => Value::U32(text.parse().ok()?),
@@ -196,11 +211,11 @@ fn well_known(descriptor: &MessageDescriptor, text: &str) -> Option<DynamicMessa
 
 /// A duration as Go writes it, such as `1.5s` or `1h30m`.
 fn nanoseconds(text: &str) -> Option<i64> {
-    let is_numeric = |it: char| it.is_ascii_digit() || it == '.';
+    let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     let mut sum = 0_i64;
     while !rest.is_empty() && text != "0" {
-        let (number, after) = rest.split_at(rest.find(|it| !is_numeric(it))?);
+        let (number, after) = rest.split_at(rest.find(|character| !is_numeric(character))?);
         let (unit, after) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
         let unit: i128 = match unit {
             "ns" => 1,

@@ -1,6 +1,6 @@
 //! One binding of a gRPC method to an HTTP method and path, and how it puts a request message together.
 
-use crate::{Status, body, mask, parameters, status, template::Template};
+use crate::{RuleError, Status, body, mask, parameters, status, template::Template};
 use http::Method;
 use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor, MethodDescriptor, Value};
 
@@ -17,7 +17,7 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) fn all_of(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
+    pub(crate) fn all_of(method: &MethodDescriptor) -> Result<Vec<Self>, RuleError> {
         let options = method.options();
         let rule = options.extensions().find(|(option, _)| option.full_name() == "google.api.http");
         let Some(rule) = rule.and_then(|(_, rule)| rule.as_message()) else {
@@ -38,19 +38,19 @@ impl Route {
         rules.map(|rule| Self::new(method, rule)).collect()
     }
 
-    fn new(method: &MethodDescriptor, rule: &DynamicMessage) -> Result<Self, String> {
+    fn new(method: &MethodDescriptor, rule: &DynamicMessage) -> Result<Self, RuleError> {
         let text = |message: &DynamicMessage, name| {
             let value = message.get_field_by_name(name);
             value.as_deref().and_then(Value::as_str).unwrap_or_default().to_owned()
         };
         let pattern = rule.fields().find(|(field, _)| field.containing_oneof().is_some());
-        let (verb, path) = match pattern.ok_or("it has no path")? {
+        let (verb, path) = match pattern.ok_or(RuleError::NoPath)? {
             (_, Value::Message(custom)) => (text(custom, "kind"), text(custom, "path")),
             (field, path) => {
                 (field.name().to_uppercase(), path.as_str().unwrap_or_default().to_owned())
             }
         };
-        let parsed = verb.parse().map_err(|_| format!("{verb:?} is no HTTP method"))?;
+        let parsed = verb.parse().map_err(|_| RuleError::Method(verb.clone()))?;
         let template = Template::parse(&path)?;
         for (name, _) in &template.variables {
             fields(method.input(), name)?;
@@ -113,7 +113,7 @@ pub(crate) fn grpc_path(method: &MethodDescriptor) -> String {
 }
 
 /// The fields along a name such as `book.id`.
-fn fields(message: MessageDescriptor, name: &str) -> Result<Vec<FieldDescriptor>, String> {
+fn fields(message: MessageDescriptor, name: &str) -> Result<Vec<FieldDescriptor>, RuleError> {
     let mut within = Some(message.clone());
     let step = |part| {
         let field = within.take()?.get_field_by_name(part)?;
@@ -121,5 +121,8 @@ fn fields(message: MessageDescriptor, name: &str) -> Result<Vec<FieldDescriptor>
         Some(field)
     };
     let fields: Option<_> = name.split('.').map(step).collect();
-    fields.ok_or_else(|| format!("{} has no field {name:?}", message.full_name()))
+    fields.ok_or_else(|| RuleError::NoField {
+        message: message.full_name().to_owned(),
+        field: name.to_owned(),
+    })
 }

@@ -96,7 +96,8 @@ impl Status {
     pub fn http(&self) -> StatusCode {
         const BY_CODE: [u16; 17] =
             [200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401];
-        let known = BY_CODE.get(self.code as usize).and_then(|it| StatusCode::from_u16(*it).ok());
+        let known =
+            BY_CODE.get(self.code as usize).and_then(|code| StatusCode::from_u16(*code).ok());
         known.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 

@@ -1,5 +1,6 @@
 //! The path templates of `google.api.http`, such as `/v1/{name=shelves/*}/books:search`.
 
+use crate::RuleError;
 use percent_encoding::percent_decode_str;
 use std::ops::Range;
 
@@ -14,9 +15,9 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let bad = |cause: &str| format!("the path {text:?} {cause}");
-        let mut rest = text.strip_prefix('/').ok_or_else(|| bad("does not begin with /"))?;
+    pub(crate) fn parse(text: &str) -> Result<Self, RuleError> {
+        let mut rest =
+            text.strip_prefix('/').ok_or_else(|| RuleError::RelativePath(text.to_owned()))?;
         let mut template = Self::default();
         // After a variable, the verb is all that follows and may have colons of its own.
         let colon = rest.rfind("}:").map(|at| at + 1).or_else(|| rest.rfind(':'));
@@ -41,16 +42,20 @@ impl Template {
             if rest.is_empty() {
                 break;
             }
-            rest = rest.strip_prefix('/').ok_or_else(|| bad("has text right after a variable"))?;
+            rest = rest
+                .strip_prefix('/')
+                .ok_or_else(|| RuleError::TextAfterVariable(text.to_owned()))?;
         }
         let is_literal = |segment: &str| !segment.contains(['{', '}', '*', '?', '#', ' ']);
-        if let Some(odd) =
-            template.segments.iter().find(|it| !is_literal(it) && *it != "*" && *it != "**")
+        if let Some(odd) = template
+            .segments
+            .iter()
+            .find(|segment| !is_literal(segment) && *segment != "*" && *segment != "**")
         {
-            return Err(bad(&format!("has {odd:?}, which is no name, *, ** or {{field}}")));
+            return Err(RuleError::Segment { path: text.to_owned(), segment: odd.clone() });
         }
         if template.segments.iter().filter(|segment| *segment == "**").count() > 1 {
-            return Err(bad("has ** more than once"));
+            return Err(RuleError::SeveralWildcards(text.to_owned()));
         }
         Ok(template)
     }

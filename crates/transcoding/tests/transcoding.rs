@@ -39,7 +39,7 @@ fn load(files: &[(&str, &[u8])]) -> Result<Transcoder, String> {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    Transcoder::load(&folder.path().join(files[0].0))
+    Transcoder::load(&folder.path().join(files[0].0)).map_err(|error| error.to_string())
 }
 
 fn shop() -> Transcoder {
@@ -258,6 +258,7 @@ fn errors_at_load_name_file_and_line() {
     assert!(
         Transcoder::load("gone.proto".as_ref())
             .unwrap_err()
+            .to_string()
             .contains("gone.proto: there is no such file")
     );
 }
