@@ -1,8 +1,9 @@
 //! The operations of a document, with references followed and with what they inherit filled in.
 
 use crate::{
+    error::Cause,
     files::{At, Files},
-    schemas::{Id, Importer, Schemas},
+    schemas::{Id, Importer, Purpose, Schemas},
     servers::Bases,
     typos,
 };
@@ -60,83 +61,78 @@ impl Parameter {
     }
 }
 
-/// The texts around the variables of a template, and their names. There is one text more than there are names.
-pub(crate) fn template(text: &str) -> (Vec<&str>, Vec<&str>) {
-    let mut texts = Vec::new();
-    let mut names = Vec::new();
-    let mut rest = text;
-    while let Some((text, after)) = rest.split_once('{')
-        && let Some((name, after)) = after.split_once('}')
-    {
-        texts.push(text);
-        names.push(name);
-        rest = after;
-    }
-    texts.push(rest);
-    (texts, names)
-}
-
-/// Reads the document at `path` and adds its schemas to `schemas`. Without `is_whole` it reads only what a request must meet,
-/// and refuses misspelt keywords there. A comparison takes them, as its old version may be the one with the typo.
+/// Reads the document at `path` and adds its schemas to `schemas`.
 pub(crate) fn read(
     files: &Files,
     path: &Path,
     schemas: &mut Schemas,
-    is_whole: bool,
-) -> Result<Vec<Operation>, String> {
+    purpose: Purpose,
+) -> Result<Vec<Operation>, Cause> {
     let root = files.open(path)?;
-    let named = |error: String| format!("{}: {error}", path.display());
+    let in_file = |cause: Cause| cause.in_file(path);
     let version = root.value["openapi"].to_string();
     let version: Vec<_> = version.trim_matches('"').split('.').take(2).collect();
     if !root.value["swagger"].is_null() {
-        return Err(named("it is Swagger 2; convert it to OpenAPI 3".into()));
+        return Err(in_file(Cause::Swagger));
     } else if !matches!(version[..], ["3", "0" | "1" | "2"]) {
-        return Err(named("its field `openapi` does not say 3.0, 3.1 or 3.2".into()));
+        return Err(in_file(Cause::Version));
     }
-    let importer = Importer::new(schemas, version[1] == "0", !is_whole);
-    let mut reader = Reader { root, importer, is_whole, entries: 0, name: String::new() };
-    let paths = root.get("paths").members().filter(|it| !it.0.starts_with("x-"));
-    let webhooks = root.get("webhooks").members().filter(|_| is_whole);
+    let is_3_0 = version[1] == "0";
+    let importer = Importer::new(schemas, is_3_0, purpose);
+    let mut reader = Reader { root, importer, purpose, entries: 0, name: String::new() };
     let mut operations = Vec::new();
-    for ((path, item), is_webhook) in
-        paths.map(|it| (it, false)).chain(webhooks.map(|it| (it, true)))
-    {
-        let item = item.resolved().map_err(|error| named(format!("{path}: {error}")))?;
-        let usual = METHODS.into_iter().map(|method| (method, item.get(method)));
-        let all = usual.chain(item.get("additionalOperations").members());
-        for (method, at) in all.filter(|(_, at)| at.value.is_object()) {
-            reader.name = format!("{} {path}", method.to_uppercase());
-            let operation = reader.operation(path, item, (method, at), is_webhook);
-            operations.push(operation.map_err(|error| named(format!("{}: {error}", reader.name)))?);
+    for (path, item) in root.get("paths").members() {
+        if !path.starts_with("x-") {
+            operations.extend(reader.path_item(path, item).map_err(in_file)?);
         }
     }
-    reader.importer.finish().map_err(named)?;
+    if purpose == Purpose::Compare {
+        for (name, item) in root.get("webhooks").members() {
+            for operation in reader.path_item(name, item).map_err(in_file)? {
+                operations.push(Operation { is_webhook: true, ..operation });
+            }
+        }
+    }
+    reader.importer.finish().map_err(in_file)?;
     Ok(operations)
 }
 
 struct Reader<'a> {
     root: At<'a>,
     importer: Importer<'a>,
-    is_whole: bool,
+    purpose: Purpose,
     entries: usize,
     /// The operation that is being read.
     name: String,
 }
 
 impl<'a> Reader<'a> {
-    fn entry(&mut self, at: At<'a>) -> Result<At<'a>, String> {
+    /// The operations of one path or webhook.
+    fn path_item(&mut self, path: &str, item: At<'a>) -> Result<Vec<Operation>, Cause> {
+        let item = item.resolved().map_err(|cause| cause.in_operation(path))?;
+        let usual = METHODS.into_iter().map(|method| (method, item.get(method)));
+        let methods = usual.chain(item.get("additionalOperations").members());
+        let mut operations = Vec::new();
+        for (method, at) in methods.filter(|(_, at)| at.value.is_object()) {
+            self.name = format!("{} {path}", method.to_uppercase());
+            let operation = self.operation(path, item, method, at);
+            operations.push(operation.map_err(|cause| cause.in_operation(&self.name))?);
+        }
+        Ok(operations)
+    }
+
+    fn entry(&mut self, at: At<'a>) -> Result<At<'a>, Cause> {
         self.entries += 1;
         if self.entries > ENTRIES_MAX {
-            return Err(format!("over {ENTRIES_MAX} operations, parameters and bodies in all"));
+            return Err(Cause::TooManyEntries(ENTRIES_MAX));
         }
         at.resolved()
     }
 
-    fn check_spelling(&self, at: At<'a>, keywords: &str) -> Result<(), String> {
-        if self.is_whole {
-            Ok(())
-        } else {
-            typos::check(at.value, keywords).map_err(crate::bounded)
+    fn check_spelling(&self, at: At<'a>, keywords: &str) -> Result<(), Cause> {
+        match self.purpose {
+            Purpose::Check => typos::check(at.value, keywords),
+            Purpose::Compare => Ok(()),
         }
     }
 
@@ -144,11 +140,11 @@ impl<'a> Reader<'a> {
         &mut self,
         path: &str,
         item: At<'a>,
-        (method, at): (&str, At<'a>),
-        is_webhook: bool,
-    ) -> Result<Operation, String> {
+        method: &str,
+        at: At<'a>,
+    ) -> Result<Operation, Cause> {
         if method.parse::<http::Method>().is_err() {
-            return Err("this is no HTTP method".into());
+            return Err(Cause::Method);
         }
         let at = self.entry(at)?;
         self.check_spelling(item, typos::OF_OPERATION)?;
@@ -158,10 +154,13 @@ impl<'a> Reader<'a> {
             let parameter = self.entry(parameter)?;
             let (Some(location), Some(name)) = (parameter.text("in"), parameter.text("name"))
             else {
-                return Err("a parameter needs `in` and `name`".into());
+                return Err(Cause::UnnamedParameter);
             };
             if !LOCATIONS.contains(&location) {
-                return Err(format!("the parameter {name} cannot be in {location}"));
+                return Err(Cause::Location {
+                    name: name.to_owned(),
+                    location: location.to_owned(),
+                });
             }
             let new = self.parameter(location, name, parameter)?;
             request
@@ -171,28 +170,28 @@ impl<'a> Reader<'a> {
         }
         let mut responses = Vec::new();
         for (status, response) in at.get("responses").members() {
-            if self.is_whole && !status.starts_with("x-") {
+            if self.purpose == Purpose::Compare && !status.starts_with("x-") {
                 responses.push((status.to_uppercase(), self.message(response)?));
             }
         }
         let servers = [at, item, self.root]
             .into_iter()
-            .filter_map(|it| it.value["servers"].as_array())
-            .find(|it| !it.is_empty());
+            .filter_map(|owner| owner.value["servers"].as_array())
+            .find(|servers| !servers.is_empty());
         Ok(Operation {
             method: method.to_uppercase(),
             path: path.to_owned(),
-            is_webhook,
+            is_webhook: false,
             is_deprecated: at.is("deprecated"),
             sunset: at.text("x-sunset").map(str::to_owned),
-            bases: Bases::of(servers.map_or(&[], |it| it)).map_err(crate::bounded)?,
+            bases: Bases::of(servers.map_or(&[], Vec::as_slice))?,
             request,
             responses,
             security: self.security(at)?,
         })
     }
 
-    fn message(&mut self, at: At<'a>) -> Result<Message, String> {
+    fn message(&mut self, at: At<'a>) -> Result<Message, Cause> {
         let at = self.entry(at)?;
         let mut parameters = Vec::new();
         for (name, header) in at.get("headers").members() {
@@ -207,17 +206,17 @@ impl<'a> Reader<'a> {
     }
 
     /// The schema of a form is checked only in a query, so it is read only if `is_of_query`.
-    fn content(&mut self, at: At<'a>, is_of_query: bool) -> Result<Content, String> {
+    fn content(&mut self, at: At<'a>, is_of_query: bool) -> Result<Content, Cause> {
         self.check_spelling(at, typos::OF_INPUT)?;
         let media = at.get("content").members().map(|(media, at)| {
             let media = media.to_lowercase();
             let at = self.entry(at)?;
             self.check_spelling(at, typos::OF_INPUT)?;
-            let is_read = self.is_whole
+            let is_read = self.purpose == Purpose::Compare
                 || is_of_query
                 || crate::media::is_json(&media)
                 || media.contains('*');
-            Ok((media, is_read.then(|| self.schema(at)).flatten()))
+            Ok((media, if is_read { self.schema(at) } else { None }))
         });
         media.collect()
     }
@@ -226,7 +225,7 @@ impl<'a> Reader<'a> {
         (!at.value["schema"].is_null()).then(|| self.importer.add(at.get("schema"), &self.name))
     }
 
-    fn parameter(&mut self, location: &str, name: &str, at: At<'a>) -> Result<Parameter, String> {
+    fn parameter(&mut self, location: &str, name: &str, at: At<'a>) -> Result<Parameter, Cause> {
         let usual = if matches!(location, "query" | "cookie") { "form" } else { "simple" };
         let styled = (at.text("style").unwrap_or(usual).to_owned(), self.schema(at));
         let (style, schema) = self.content(at, location == "querystring")?.pop().unwrap_or(styled);
@@ -244,7 +243,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The name of a scheme counts beside how it is sent, because two bearer tokens need not be the same token.
-    fn security(&mut self, operation: At<'a>) -> Result<Vec<BTreeSet<String>>, String> {
+    fn security(&mut self, operation: At<'a>) -> Result<Vec<BTreeSet<String>>, Cause> {
         let owner = if operation.value["security"].is_array() { operation } else { self.root };
         let mut ways = Vec::new();
         for way in owner.get("security").items() {
@@ -252,7 +251,7 @@ impl<'a> Reader<'a> {
             for (name, scopes) in way.members() {
                 let scheme =
                     self.entry(self.root.get("components").get("securitySchemes").get(name))?;
-                let words = ["type", "scheme", "in", "name"].map(|it| scheme.text(it));
+                let words = ["type", "scheme", "in", "name"].map(|key| scheme.text(key));
                 let mut how = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
                 if !matches!(scheme.text("in"), Some("query" | "cookie")) {
                     how.make_ascii_lowercase();

@@ -1,5 +1,6 @@
 //! The files of a document as JSON trees, and the references between them.
 
+use crate::error::Cause;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::{
@@ -50,7 +51,7 @@ impl Files {
         Self { is_confined: true, ..Self::default() }
     }
 
-    pub(crate) fn open(&self, path: &Path) -> Result<At<'_>, String> {
+    pub(crate) fn open(&self, path: &Path) -> Result<At<'_>, Cause> {
         self.open_as(path, path)
     }
 
@@ -60,18 +61,17 @@ impl Files {
     }
 
     /// Opens `path`, and records it as `name`, which is the way to it with all links kept.
-    fn open_as(&self, path: &Path, name: &Path) -> Result<At<'_>, String> {
-        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let real = path.canonicalize().map_err(|error| failed(&error))?;
+    fn open_as(&self, path: &Path, name: &Path) -> Result<At<'_>, Cause> {
+        let real = path.canonicalize().map_err(|error| Cause::Io(error).in_file(path))?;
         // A link to a single file has none of that file's neighbours beside it.
-        let leads_there = name == path || name.canonicalize().is_ok_and(|it| it == real);
+        let leads_there = name == path || name.canonicalize().is_ok_and(|target| target == real);
         let name = if leads_there { name } else { path };
         self.names.borrow_mut().insert(name.to_owned());
-        let known = self.trees.iter().find(|(_, file)| file.real.as_os_str() == real);
-        let index = match known {
+        let already_read = self.trees.iter().find(|(_, file)| file.real.as_os_str() == real);
+        let index = match already_read {
             Some((index, _)) => index,
             None => {
-                let tree = self.read(&real).map_err(|it| failed(&it))?;
+                let tree = self.read(&real).map_err(|cause| cause.in_file(path))?;
                 self.trees.push(File { real, name: name.to_owned(), tree })
             }
         };
@@ -79,20 +79,21 @@ impl Files {
         Ok(At { files: self, file, value: &file.tree })
     }
 
-    fn read(&self, path: &Path) -> Result<Value, Box<dyn std::error::Error>> {
+    fn read(&self, path: &Path) -> Result<Value, Cause> {
         let metadata = path.metadata()?;
         self.bytes.set(self.bytes.get().saturating_add(metadata.len()));
         if !metadata.is_file() {
-            return Err("it is not a file".into());
+            return Err(Cause::NoFile);
         } else if self.bytes.get() > BYTES_MAX || self.trees.count() == FILES_MAX {
-            let most = BYTES_MAX >> 20;
-            return Err(format!("a document has at most {most} MiB in {FILES_MAX} files").into());
+            return Err(Cause::TooLarge { mebibytes: BYTES_MAX >> 20, files: FILES_MAX });
         }
-        let text = String::from_utf8(fs::read(path)?).or(Err("it is not UTF-8; save it so"))?;
+        let text = String::from_utf8(fs::read(path)?).or(Err(Cause::Encoding))?;
         let text = text.trim_start_matches('\u{feff}');
         match serde_json::from_str(text) {
             Ok(tree) => return Ok(tree),
-            Err(error) if path.extension().is_some_and(|it| it == "json") => Err(error)?,
+            Err(error) if path.extension().is_some_and(|extension| extension == "json") => {
+                return Err(error.into());
+            }
             Err(_) => {}
         }
         let values_max = if self.is_confined { CONFINED_VALUES_MAX } else { VALUES_MAX };
@@ -108,9 +109,10 @@ impl Files {
             },
         };
         options.alias_limits.max_total_replayed_events = values_max;
-        match serde_saphyr::from_str_with_options(text, options)? {
+        let tree = serde_saphyr::from_str_with_options(text, options);
+        match tree.map_err(|error| Cause::Yaml(Box::new(error)))? {
             // As a schema it would accept everything. It is what a failed template leaves, or a file that is being written.
-            Value::Null => Err("it is empty")?,
+            Value::Null => Err(Cause::Empty),
             tree => Ok(tree),
         }
     }
@@ -140,29 +142,30 @@ impl<'a> At<'a> {
     }
 
     /// What `reference` points to.
-    pub(crate) fn target(self, reference: &str) -> Result<Self, String> {
+    pub(crate) fn target(self, reference: &str) -> Result<Self, Cause> {
         let (file, pointer) = reference.split_once('#').unwrap_or((reference, ""));
-        let [file, pointer] = [file, pointer].map(|it| percent_decode_str(it).decode_utf8_lossy());
+        let [file, pointer] =
+            [file, pointer].map(|part| percent_decode_str(part).decode_utf8_lossy());
         let root = if file.is_empty() {
             Self { value: &self.file.tree, ..self }
         } else if file.contains(':') || file.starts_with(['/', '\\']) {
-            return Err(format!("$ref {reference} is not a relative path; nothing is fetched"));
+            return Err(Cause::RemoteReference(reference.to_owned()));
         } else if self.files.is_confined && file.trim_start_matches("./").contains(['/', '\\']) {
-            return Err(format!("$ref {reference} must name a file beside the document"));
+            return Err(Cause::ReferenceLeavesFolder(reference.to_owned()));
         } else {
             let name = self.file.name.with_file_name(&*file);
             self.files.open_as(&self.file.real.with_file_name(&*file), &name)?
         };
-        let missing = || format!("$ref {reference} is not a JSON pointer to anything");
+        let missing = || Cause::DanglingReference(reference.to_owned());
         Ok(Self { value: root.value.pointer(&pointer).ok_or_else(missing)?, ..root })
     }
 
     /// This value, or what it refers to.
-    pub(crate) fn resolved(mut self) -> Result<Self, String> {
+    pub(crate) fn resolved(mut self) -> Result<Self, Cause> {
         for _ in 0..=HOPS_MAX {
             let Some(reference) = self.text("$ref") else { return Ok(self) };
             self = self.target(reference)?;
         }
-        Err(format!("more than {HOPS_MAX} $ref follow each other, or they form a circle"))
+        Err(Cause::TooManyHops(HOPS_MAX))
     }
 }

@@ -7,21 +7,25 @@
 mod check;
 mod diff;
 mod document;
+mod error;
 mod files;
 mod media;
 mod schemas;
 mod servers;
+mod template;
 mod typos;
 
 pub use check::{BodyRule, Contract, Violation};
 pub use diff::{Change, Verdict, diff};
+pub use error::DocumentError;
 
 /// The longest place or message, in characters. Both can quote a request or a document.
 const TEXT_MAX: usize = 300;
 
 fn bounded(text: impl std::fmt::Display) -> String {
     let text = text.to_string();
-    let mut characters = text.chars().map(|one| if one.is_control() { ' ' } else { one });
+    let mut characters =
+        text.chars().map(|character| if character.is_control() { ' ' } else { character });
     let head: String = characters.by_ref().take(TEXT_MAX - 1).collect();
     if characters.next().is_some() { head + "\u{2026}" } else { head }
 }

@@ -6,8 +6,8 @@ pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
 fn split(media: &str) -> (&str, Vec<String>) {
     let mut pieces = media.split(';').map(str::trim);
     let essence = pieces.next().unwrap_or_default();
-    let parameters = pieces.filter(|it| !it.is_empty() && !it.starts_with("charset"));
-    (essence, parameters.map(|it| it.replace(['"', ' '], "")).collect())
+    let parameters = pieces.filter(|piece| !piece.is_empty() && !piece.starts_with("charset"));
+    (essence, parameters.map(|parameter| parameter.replace(['"', ' '], "")).collect())
 }
 
 pub(crate) fn is_json(media: &str) -> bool {
@@ -24,16 +24,20 @@ pub(crate) fn closeness(range: &str, media: &str) -> Option<(usize, usize)> {
         None => range == media,
     };
     let name = |parameter: &str| parameter.split('=').next().map(str::to_owned);
-    let contradicts =
-        wanted.iter().any(|it| !given.contains(it) && given.iter().any(|to| name(to) == name(it)));
-    let shared = wanted.iter().filter(|it| given.contains(it)).count();
+    let contradicts = wanted.iter().any(|parameter| {
+        !given.contains(parameter) && given.iter().any(|to| name(to) == name(parameter))
+    });
+    let shared = wanted.iter().filter(|parameter| given.contains(parameter)).count();
     let length = if range.contains('*') { range.len() } else { usize::MAX };
     (fits && !contradicts).then_some((length, 2 * shared + usize::from(shared == wanted.len())))
 }
 
 /// The entry of `content` that describes `media` most closely.
 pub(crate) fn best<'a, T>(content: &'a [(String, T)], media: &str) -> Option<&'a (String, T)> {
-    let fitting =
-        content.iter().filter_map(|it| Some(((closeness(&it.0, media)?, it.0 == media), it)));
-    fitting.max_by_key(|it| it.0).map(|it| it.1)
+    let ranked = content.iter().filter_map(|entry| {
+        let (range, _) = entry;
+        let rank = (closeness(range, media)?, range == media);
+        Some((rank, entry))
+    });
+    ranked.max_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
 }

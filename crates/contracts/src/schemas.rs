@@ -1,6 +1,6 @@
 //! The schemas of documents, rewritten as JSON Schema 2020-12 in one table, so that no other module knows of versions or files.
 
-use crate::{files::At, typos};
+use crate::{error::Cause, files::At, typos};
 use serde_json::{Map, Value, json};
 use std::{collections::HashMap, ptr};
 
@@ -27,22 +27,31 @@ pub(crate) struct Schemas {
     pub(crate) names: Vec<String>,
 }
 
+/// What a document is read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// To check requests. Only what a request must meet is read, and a misspelt keyword there is refused.
+    Check,
+    /// To compare it with another version. All of it is read, typos too, as the old version may be the one with the typo.
+    Compare,
+}
+
 /// Adds the schemas of one document. It queues what they refer to, so a long chain of references needs no stack.
 pub(crate) struct Importer<'a> {
     schemas: &'a mut Schemas,
     is_3_0: bool,
-    refuses_typos: bool,
-    known: HashMap<*const Value, Id>,
+    purpose: Purpose,
+    ids: HashMap<*const Value, Id>,
     queue: Vec<(Id, At<'a>)>,
 }
 
 impl<'a> Importer<'a> {
-    pub(crate) fn new(schemas: &'a mut Schemas, is_3_0: bool, refuses_typos: bool) -> Self {
-        Self { schemas, is_3_0, refuses_typos, known: HashMap::new(), queue: Vec::new() }
+    pub(crate) fn new(schemas: &'a mut Schemas, is_3_0: bool, purpose: Purpose) -> Self {
+        Self { schemas, is_3_0, purpose, ids: HashMap::new(), queue: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, schema: At<'a>, name: &str) -> Id {
-        *self.known.entry(schema.value).or_insert_with(|| {
+        *self.ids.entry(schema.value).or_insert_with(|| {
             self.queue.push((self.schemas.all.len(), schema));
             self.schemas.all.push(Value::Null);
             self.schemas.names.push(name.to_owned());
@@ -50,26 +59,25 @@ impl<'a> Importer<'a> {
         })
     }
 
-    pub(crate) fn finish(mut self) -> Result<(), String> {
+    pub(crate) fn finish(mut self) -> Result<(), Cause> {
         while let Some((id, schema)) = self.queue.pop() {
             let schema = self.rewrite(schema);
             self.schemas.all[id] = schema.map_err(|error| self.schemas.blame(id, error))?;
         }
-        let Self { schemas, known, .. } = self;
-        known.into_values().try_for_each(|id| {
+        let Self { schemas, ids, .. } = self;
+        ids.into_values().try_for_each(|id| {
             let is_within = schemas.collect(&schemas.all[id], &mut Vec::new(), &mut Vec::new());
-            let error =
-                format!("over {PARTS_MAX} schemas or {DEPTH_MAX} levels apply to one value");
+            let error = Cause::TooManyParts { parts: PARTS_MAX, levels: DEPTH_MAX };
             if is_within { Ok(()) } else { Err(schemas.blame(id, error)) }
         })
     }
 
-    fn rewrite(&mut self, schema: At<'a>) -> Result<Value, String> {
+    fn rewrite(&mut self, schema: At<'a>) -> Result<Value, Cause> {
         match schema.value {
             Value::Array(_) => return schema.items().map(|item| self.rewrite(item)).collect(),
             Value::Bool(_) => return Ok(schema.value.clone()),
             Value::Object(_) | Value::Null => {}
-            other => return Err(crate::bounded(format_args!("{other} is not a schema"))),
+            other => return Err(Cause::NoSchema { value: other.clone() }),
         }
         let mut out = Map::new();
         if let Some(reference) = schema.text("$ref") {
@@ -79,29 +87,34 @@ impl<'a> Importer<'a> {
                 return Ok(out.into());
             }
         }
-        if self.refuses_typos {
-            typos::check(schema.value, typos::OF_SCHEMA).map_err(crate::bounded)?;
+        if self.purpose == Purpose::Check {
+            typos::check(schema.value, typos::OF_SCHEMA)?;
         }
         for (keyword, at) in schema.members() {
             let is_in = |list: &str| list.split(' ').any(|one| one == keyword);
             let value = match keyword {
                 "pattern" if at.value == "" => continue,
-                "$dynamicRef" => return Err("$dynamicRef is not supported".into()),
+                "$dynamicRef" => return Err(Cause::DynamicReference),
                 // Many documents have `required: true` in a member, where it means nothing.
                 "required" if !at.value.is_array() => continue,
                 _ if at.value.is_null() && keyword != "const" => continue,
                 // YAML reads the name in `[string, null]` as a value.
                 "type" if at.value.is_array() => at
                     .items()
-                    .map(|it| if it.value.is_null() { json!("null") } else { it.value.clone() })
+                    .map(
+                        |name| {
+                            if name.value.is_null() { json!("null") } else { name.value.clone() }
+                        },
+                    )
                     .collect(),
                 _ if is_in(PLAIN) => at.value.clone(),
                 _ if is_in(NESTED) => self.rewrite(at)?,
                 _ if is_in(NAMED) => {
                     // Bundlers follow a `$ref` anywhere, so split documents have one in place of all properties.
                     let at = if at.members().count() == 1 { at.resolved()? } else { at };
-                    let members = at.members().map(|(name, it)| Ok((name, self.rewrite(it)?)));
-                    members.collect::<Result<_, String>>()?
+                    let members =
+                        at.members().map(|(name, member)| Ok((name, self.rewrite(member)?)));
+                    members.collect::<Result<_, Cause>>()?
                 }
                 _ => continue,
             };
@@ -120,13 +133,13 @@ impl<'a> Importer<'a> {
 
 /// Allows null also beside `enum` and `allOf`, which is what authors mean by `nullable`.
 fn or_null(mut schema: Map<String, Value>) -> Value {
-    if ["$ref", "allOf", "anyOf", "oneOf"].iter().any(|it| schema.contains_key(*it)) {
-        let marks = ["readOnly", "writeOnly", "deprecated"].map(|it| schema.remove_entry(it));
+    if ["$ref", "allOf", "anyOf", "oneOf"].iter().any(|keyword| schema.contains_key(*keyword)) {
+        let marks = ["readOnly", "writeOnly", "deprecated"].map(|mark| schema.remove_entry(mark));
         let either = ("anyOf".to_owned(), json!([schema, {"type": "null"}]));
         return marks.into_iter().flatten().chain([either]).collect();
     }
     for (keyword, null) in [("type", json!("null")), ("enum", Value::Null)] {
-        if let Some(value) = schema.get_mut(keyword).filter(|it| !list(it).contains(&null)) {
+        if let Some(value) = schema.get_mut(keyword).filter(|value| !list(value).contains(&null)) {
             *value = list(value).iter().cloned().chain([null]).collect();
         }
     }
@@ -148,7 +161,9 @@ pub(crate) fn kind_of(value: &Value) -> &'static str {
         Value::Object(_) => "object",
         Value::Array(_) => "array",
         Value::String(_) => "string",
-        Value::Number(it) if it.as_f64().is_some_and(|it| it.fract() == 0.0) => "integer",
+        Value::Number(number) if number.as_f64().is_some_and(|float| float.fract() == 0.0) => {
+            "integer"
+        }
         Value::Number(_) => "number",
         Value::Bool(_) => "boolean",
         Value::Null => "null",
@@ -165,8 +180,8 @@ pub(crate) fn reference(id: Id) -> Value {
 }
 
 impl Schemas {
-    pub(crate) fn blame(&self, id: Id, error: impl std::fmt::Display) -> String {
-        format!("the schema of {}: {error}", self.names[id])
+    pub(crate) fn blame(&self, id: Id, cause: Cause) -> Cause {
+        Cause::InSchema { name: self.names[id].clone(), cause: Box::new(cause) }
     }
 
     pub(crate) fn id(schema: &Value) -> Option<Id> {
@@ -195,8 +210,8 @@ impl Schemas {
         }
         path.push(one);
         all.push(one);
-        let nested =
-            ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"].map(|it| list(&one[it]));
+        let nested = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"]
+            .map(|keyword| list(&one[keyword]));
         let dependent = one["dependentSchemas"].as_object().into_iter().flat_map(Map::values);
         let mut inner = nested.into_iter().flatten().chain(dependent).chain(self.target(one));
         let is_within = path.len() <= DEPTH_MAX

@@ -1,6 +1,6 @@
 //! The base paths that the URLs of `servers` give to an operation.
 
-use crate::{document::template, schemas::list};
+use crate::{error::Cause, schemas::list, template::Template};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -10,10 +10,6 @@ const BASES_MAX: usize = 64;
 const OPEN_MAX: usize = 16 * BASES_MAX;
 /// A variable in a template. It has no name, so it is not taken for a path parameter.
 const ANY: &str = "{}";
-
-#[derive(Debug, thiserror::Error)]
-#[error("its servers have more than {BASES_MAX} base paths")]
-pub(crate) struct TooMany;
 
 /// Paths without a slash at the end.
 #[derive(Debug, Default)]
@@ -25,7 +21,7 @@ pub(crate) struct Bases {
 }
 
 impl Bases {
-    pub(crate) fn of(servers: &[Value]) -> Result<Self, TooMany> {
+    pub(crate) fn of(servers: &[Value]) -> Result<Self, Cause> {
         let mut bases = Self::default();
         for server in servers {
             let url = server["url"].as_str().unwrap_or_default();
@@ -35,7 +31,7 @@ impl Bases {
             }));
             bases.open.extend(expand(url, |before, name| open_values(before, &variables[name])));
             if bases.listed.len() > BASES_MAX || bases.open.len() > OPEN_MAX {
-                return Err(TooMany);
+                return Err(Cause::TooManyBases(BASES_MAX));
             }
         }
         if bases.listed.is_empty() {
@@ -86,17 +82,17 @@ fn open_values(before: &str, variable: &Value) -> BTreeSet<String> {
 
 /// The paths of `url`, for each value that `choices` gives from the URL so far and the name of a variable.
 fn expand(url: &str, choices: impl Fn(&str, &str) -> BTreeSet<String>) -> Vec<String> {
-    let (texts, names) = template(url);
+    let Template { texts, names } = Template::new(url);
     let mut urls = vec![texts[0].to_owned()];
     for (name, text) in names.into_iter().zip(&texts[1..]) {
         let longer = urls.iter().flat_map(|url| {
-            choices(url, name).into_iter().map(move |it| format!("{url}{it}{text}"))
+            choices(url, name).into_iter().map(move |value| format!("{url}{value}{text}"))
         });
         urls = longer.take(OPEN_MAX + 1).collect();
     }
     let tidy = |url: &String| {
-        let segments = path(url).split('/').filter(|it| !matches!(*it, "" | "."));
-        segments.flat_map(|it| ["/", it]).collect()
+        let segments = path(url).split('/').filter(|segment| !matches!(*segment, "" | "."));
+        segments.flat_map(|segment| ["/", segment]).collect()
     };
     urls.iter().map(tidy).collect()
 }

@@ -36,7 +36,7 @@ impl<'a> BodyRule<'a> {
     ) -> Result<Self, Violation> {
         let text = |name| {
             let lines =
-                headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes()));
+                headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
             lines.collect::<Vec<_>>().join(",").to_lowercase()
         };
         let refused = |place, message: &str| {
@@ -44,10 +44,11 @@ impl<'a> BodyRule<'a> {
         };
         let given = text(header::CONTENT_TYPE);
         let is_single = headers.get_all(header::CONTENT_TYPE).iter().count() < 2;
-        let expected = match media::best(&request.content, &given).filter(|_| is_single) {
+        let described = if is_single { media::best(&request.content, &given) } else { None };
+        let expected = match described {
             _ if request.content.is_empty() => Expected::Anything,
             None => {
-                let all: Vec<_> = request.content.iter().map(|it| it.0.as_str()).collect();
+                let all: Vec<_> = request.content.iter().map(|(media, _)| media.as_str()).collect();
                 refused("header.content-type", &format!("it must be {}", all.join(" or ")))
             }
             Some(_) if !media::is_json(&given) => Expected::Anything,

@@ -9,10 +9,10 @@ mod values;
 pub use body::BodyRule;
 
 use crate::{
-    bounded,
+    DocumentError, bounded,
     document::{self, Operation},
     files::Files,
-    schemas::Schemas,
+    schemas::{Purpose, Schemas},
 };
 use http::{HeaderMap, Method, StatusCode};
 use std::{
@@ -46,7 +46,7 @@ impl Contract {
     ///
     /// # Errors
     /// The file, and what is wrong with it.
-    pub fn load(path: &Path) -> Result<Self, String> {
+    pub fn load(path: &Path) -> Result<Self, DocumentError> {
         Self::read(path, Files::default())
     }
 
@@ -54,15 +54,14 @@ impl Contract {
     ///
     /// # Errors
     /// The file, and what is wrong with it.
-    pub fn load_confined(path: &Path) -> Result<Self, String> {
+    pub fn load_confined(path: &Path) -> Result<Self, DocumentError> {
         Self::read(path, Files::confined())
     }
 
-    fn read(path: &Path, files: Files) -> Result<Self, String> {
+    fn read(path: &Path, files: Files) -> Result<Self, DocumentError> {
         let mut schemas = Schemas::default();
-        let operations = document::read(&files, path, &mut schemas, false)?;
-        let values =
-            values::Values::new(schemas).map_err(|it| format!("{}: {it}", path.display()))?;
+        let operations = document::read(&files, path, &mut schemas, Purpose::Check)?;
+        let values = values::Values::new(schemas).map_err(|cause| cause.in_file(path))?;
         Ok(Self {
             routes: routes::Routes::new(&operations),
             operations,
@@ -91,7 +90,7 @@ impl Contract {
         let (index, variables) = self.routes.find(method, path)?;
         let request = &self.operations[index].request;
         let sent = parameters::Sent::new(variables, query.unwrap_or_default(), headers);
-        request.parameters.iter().try_for_each(|one| sent.check(one, &self.values))?;
+        request.parameters.iter().try_for_each(|parameter| sent.check(parameter, &self.values))?;
         BodyRule::new(request, headers, &self.values)
     }
 }

@@ -22,7 +22,10 @@ pub(super) struct Sent<'a> {
 }
 
 /// All schemas that can apply to a value.
-struct Shape<'a>(&'a Schemas, Vec<&'a Value>);
+struct Shape<'a> {
+    schemas: &'a Schemas,
+    parts: Vec<&'a Value>,
+}
 
 impl<'a> Sent<'a> {
     pub(super) fn new(path: Pairs<'a>, query: &'a str, headers: &'a HeaderMap) -> Self {
@@ -39,7 +42,7 @@ impl<'a> Sent<'a> {
             self.headers
                 .get_all(name)
                 .iter()
-                .map(|it| String::from_utf8_lossy(it.as_bytes()))
+                .map(|line| String::from_utf8_lossy(line.as_bytes()))
                 .collect()
         };
         let pair = |text: &str| {
@@ -60,7 +63,7 @@ impl<'a> Sent<'a> {
                 .collect(),
             "header" => lines(&parameter.name)
                 .into_iter()
-                .map(|it| (parameter.name.clone(), it.into()))
+                .map(|line| (parameter.name.clone(), line.into()))
                 .collect(),
             _ => self
                 .path
@@ -80,10 +83,8 @@ impl<'a> Sent<'a> {
             return Ok(());
         }
         let schemas = &values.schemas;
-        let shape = Shape(
-            schemas,
-            parameter.schema.map(|id| schemas.parts(&schemas.all[id])).unwrap_or_default(),
-        );
+        let parts = parameter.schema.map(|id| schemas.parts(&schemas.all[id])).unwrap_or_default();
+        let shape = Shape { schemas, parts };
         if location == "querystring" {
             return self.check_whole_query(parameter, &shape, values);
         }
@@ -98,7 +99,8 @@ impl<'a> Sent<'a> {
         let pairs = self.pairs(parameter, |key| key == name || is_member(key));
         if pairs.is_empty() {
             // The members of a free-form object can have any name, so it is never known to be missing.
-            let is_free = is_spread && shape.1.iter().all(|it| it["properties"].is_null());
+            let is_free =
+                is_spread && shape.parts.iter().all(|schema| schema["properties"].is_null());
             let is_missing = parameter.is_required && location != "path" && !is_free;
             return if is_missing {
                 Err(Violation::bad(&parameter.place(), "it is required"))
@@ -108,11 +110,11 @@ impl<'a> Sent<'a> {
         }
         let (Some(id), place) = (parameter.schema, parameter.place()) else { return Ok(()) };
         let (own, members): (Vec<_>, Vec<_>) =
-            pairs.iter().partition(|it| it.0 == *name && !is_member(name));
+            pairs.iter().partition(|(key, _)| key == name && !is_member(name));
         let mut texts = own
             .iter()
-            .map(|it| it.1.as_str())
-            .filter(|it| !(it.is_empty() && parameter.may_be_empty));
+            .map(|(_, text)| text.as_str())
+            .filter(|text| !(text.is_empty() && parameter.may_be_empty));
         if style.contains('/') {
             let check = |text| check_content(parameter, id, &plain(parameter, text), values);
             return texts.try_for_each(check);
@@ -124,9 +126,9 @@ impl<'a> Sent<'a> {
             })
             .collect();
         // No standard says how deeper levels are written.
-        if !members.is_empty() && !members.iter().any(|it| it.0.contains('[')) {
+        if !members.is_empty() && !members.iter().any(|(key, _)| key.contains('[')) {
             let is_list = shape.allows("array") && !shape.allows("object");
-            let items: Vec<_> = members.iter().map(|it| it.1.clone()).collect();
+            let items: Vec<_> = members.iter().map(|(_, text)| text.clone()).collect();
             any_fits(values, id, &place, |typed| {
                 vec![if is_list {
                     shape.array(&items, typed)
@@ -204,22 +206,22 @@ fn splittings<'a>(
     texts: &[&'a str],
     separator: &str,
 ) -> Vec<Vec<Cow<'a, str>>> {
-    let texts = || texts.iter().copied().filter(|it| !it.is_empty());
+    let texts = || texts.iter().copied().filter(|text| !text.is_empty());
     let item = |text: &'a str| {
         plain(parameter, if parameter.location == "header" { text.trim() } else { text })
     };
     let mut splittings = Vec::new();
     // A space cannot be sent plain.
     let is_space = separator == " ";
-    if is_space || !texts().any(|it| it.contains(separator)) {
+    if is_space || !texts().any(|text| text.contains(separator)) {
         let mut items = Vec::new();
         for text in texts() {
-            items.extend(item(text).split(separator).map(|it| Cow::Owned(it.to_owned())));
+            items.extend(item(text).split(separator).map(|piece| Cow::Owned(piece.to_owned())));
         }
         splittings.push(items);
     }
     if !is_space {
-        splittings.push(texts().flat_map(|it| it.split(separator)).map(item).collect());
+        splittings.push(texts().flat_map(|text| text.split(separator)).map(item).collect());
     }
     splittings.dedup();
     splittings
@@ -242,19 +244,20 @@ fn any_fits(
 
 impl Shape<'_> {
     fn allows(&self, kind: &str) -> bool {
-        self.1.iter().any(|it| list(&it["type"]).iter().any(|one| one == kind))
+        self.parts.iter().any(|schema| list(&schema["type"]).iter().any(|name| name == kind))
     }
 
     fn names(&self, member: &str) -> bool {
-        self.1.iter().any(|it| it["properties"].get(member).is_some())
+        self.parts.iter().any(|schema| schema["properties"].get(member).is_some())
     }
 
     fn inner(&self, pick: impl Fn(&Value) -> &Value) -> Self {
-        Self(self.0, self.1.iter().flat_map(|it| self.0.parts(pick(it))).collect())
+        let parts = self.parts.iter().flat_map(|schema| self.schemas.parts(pick(schema)));
+        Self { schemas: self.schemas, parts: parts.collect() }
     }
 
     fn scalar(&self, text: &str, typed: bool) -> Value {
-        let is_open = self.1.iter().all(|it| it["type"].is_null());
+        let is_open = self.parts.iter().all(|schema| schema["type"].is_null());
         let allows = |kind| typed && (is_open || self.allows(kind));
         let number = || {
             let whole = text.parse::<i128>().ok().and_then(serde_json::Number::from_i128);
@@ -271,7 +274,8 @@ impl Shape<'_> {
     }
 
     fn array(&self, texts: &[impl AsRef<str>], typed: bool) -> Value {
-        let items = self.inner(|it| it.get("prefixItems").map_or(&it["items"], |_| &Value::Null));
+        let items = self
+            .inner(|schema| schema.get("prefixItems").map_or(&schema["items"], |_| &Value::Null));
         texts.iter().map(|text| items.scalar(text.as_ref(), typed)).collect()
     }
 
@@ -281,8 +285,9 @@ impl Shape<'_> {
             .iter()
             .for_each(|(name, text)| grouped.entry(name).or_default().push(text.as_ref()));
         let members = grouped.into_iter().map(|(name, texts)| {
-            let shape =
-                self.inner(|it| it["properties"].get(name).unwrap_or(&it["additionalProperties"]));
+            let shape = self.inner(|schema| {
+                schema["properties"].get(name).unwrap_or(&schema["additionalProperties"])
+            });
             let is_list = texts.len() > 1 || shape.allows("array");
             (
                 name.clone(),
@@ -304,19 +309,20 @@ impl Shape<'_> {
             "pipeDelimited" => ("", "|"),
             _ => ("", ","),
         };
-        let is_encoded_whole = |it: &&str| !it.starts_with(start);
+        let is_encoded_whole = |text: &&str| !text.starts_with(start);
         // A client that encodes a whole value also encodes the `;` and `=` before it.
         let texts: Vec<Cow<'_, str>> = texts
             .iter()
-            .map(|it| {
-                if is_encoded_whole(it) {
-                    decoded(it).replace('%', "%25").into()
+            .map(|text| {
+                if is_encoded_whole(text) {
+                    decoded(text).replace('%', "%25").into()
                 } else {
-                    (*it).into()
+                    (*text).into()
                 }
             })
             .collect();
-        let texts: Vec<_> = texts.iter().map(|it| it.strip_prefix(start)).collect::<Option<_>>()?;
+        let texts: Vec<_> =
+            texts.iter().map(|text| text.strip_prefix(start)).collect::<Option<_>>()?;
         let splittings = if !explodes || matches!(parameter.location.as_str(), "path" | "header") {
             let mut all = splittings(parameter, &texts, separator);
             // Until versions 3.0.4 and 3.1.1, OpenAPI showed dots here, and clients were built by that.
@@ -325,19 +331,24 @@ impl Shape<'_> {
             }
             all
         } else {
-            vec![texts.iter().map(|it| plain(parameter, it)).collect()]
+            vec![texts.iter().map(|text| plain(parameter, text)).collect()]
         };
         let mut readings = Vec::new();
         for pieces in splittings {
-            readings.extend(self.allows("array").then(|| self.array(&pieces, typed)));
+            if self.allows("array") {
+                readings.push(self.array(&pieces, typed));
+            }
             if self.allows("object") {
                 let members: Option<Vec<(String, &str)>> = if explodes {
                     pieces
                         .iter()
-                        .map(|it| it.split_once('=').map(|(name, text)| (name.into(), text)))
+                        .map(|piece| piece.split_once('=').map(|(name, text)| (name.into(), text)))
                         .collect()
                 } else {
-                    pieces.chunks(2).map(|it| Some((it[0].to_string(), &**it.get(1)?))).collect()
+                    pieces
+                        .chunks(2)
+                        .map(|pair| Some((pair[0].to_string(), &**pair.get(1)?)))
+                        .collect()
                 };
                 readings.extend(members.map(|members| self.object(&members, typed)));
             }

@@ -23,8 +23,10 @@ pub(super) fn adapt(schema: &mut Value) {
         *pattern = adapted(pattern);
     }
     if let Some(Value::Object(members)) = schema.get_mut("patternProperties") {
-        *members =
-            std::mem::take(members).into_iter().map(|(name, it)| (adapted(&name), it)).collect();
+        *members = std::mem::take(members)
+            .into_iter()
+            .map(|(name, schema)| (adapted(&name), schema))
+            .collect();
     }
     children(schema).for_each(|(_, inner)| adapt(inner));
 }
@@ -52,7 +54,7 @@ impl Reader<'_> {
         while let Some(next) = self.character() {
             match next {
                 // A backreference.
-                '\\' if self.0.starts_with(|it| matches!(it, '1'..='9')) => out.push(next),
+                '\\' if self.0.starts_with(|next| matches!(next, '1'..='9')) => out.push(next),
                 '\\' => out += &self.escape()?,
                 '[' => out += &self.class()?,
                 '{' if self.is_at_count() => out += &self.count()?,
@@ -78,14 +80,15 @@ impl Reader<'_> {
     fn number(&mut self, length: usize, radix: u32) -> Option<u32> {
         let (digits, rest) = self.0.split_at_checked(length)?;
         let number =
-            digits.chars().try_fold(0, |sum, it| Some(sum * radix + it.to_digit(radix)?))?;
+            digits.chars().try_fold(0, |sum, digit| Some(sum * radix + digit.to_digit(radix)?))?;
         self.0 = rest;
         Some(number)
     }
 
     /// Also `{,5}` and `{1, 5}`, which JavaScript reads as text, although no author means that.
     fn is_at_count(&self) -> bool {
-        let rest = self.0.trim_start_matches(|it| matches!(it, '0'..='9' | ',' | ' '));
+        let rest =
+            self.0.trim_start_matches(|character| matches!(character, '0'..='9' | ',' | ' '));
         rest.len() < self.0.len() && rest.starts_with('}')
     }
 
@@ -99,7 +102,7 @@ impl Reader<'_> {
     fn count(&mut self) -> Option<String> {
         let count = self.braces()?;
         Some(match count.trim_end_matches('}').split_once(',') {
-            Some((start, most)) if most.parse().is_ok_and(|it: u64| it >= ENDLESS) => {
+            Some((start, most)) if most.parse().is_ok_and(|count: u64| count >= ENDLESS) => {
                 format!("{start},}}")
             }
             _ => count,
@@ -165,7 +168,7 @@ impl Reader<'_> {
 fn is_set(member: &str) -> bool {
     member
         .strip_prefix('\\')
-        .is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
+        .is_some_and(|class| class.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
 }
 
 fn literal(character: char) -> String {

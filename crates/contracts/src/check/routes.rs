@@ -2,7 +2,7 @@
 //! `{base}...{head}`, and templates that differ only in their names.
 
 use super::Violation;
-use crate::document::{Operation, template};
+use crate::{document::Operation, template::Template};
 use http::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, cmp::Reverse};
@@ -34,10 +34,20 @@ impl Routes {
             let bases = &operation.bases;
             for base in bases.listed.union(&bases.open) {
                 let path = format!("{base}{}", operation.path);
-                let texts = |it| template(it).0.into_iter().map(|it| decoded(it).into()).collect();
+                let texts = |segment| {
+                    Template::new(segment)
+                        .texts
+                        .into_iter()
+                        .map(|text| decoded(text).into())
+                        .collect()
+                };
                 routes.push(Route {
                     segments: path.split('/').map(texts).collect(),
-                    names: path.split('/').flat_map(|it| template(it).1).map(Into::into).collect(),
+                    names: path
+                        .split('/')
+                        .flat_map(|segment| Template::new(segment).names)
+                        .map(Into::into)
+                        .collect(),
                     method: operation.method.parse().unwrap_or_default(),
                     operation: index,
                     is_open: !bases.listed.contains(base),
@@ -45,7 +55,8 @@ impl Routes {
             }
         }
         routes.sort_by_cached_key(|route| {
-            let ranks = route.segments.iter().map(|it| (it.len() > 1, Reverse(it.concat().len())));
+            let ranks =
+                route.segments.iter().map(|texts| (texts.len() > 1, Reverse(texts.concat().len())));
             (route.is_open, ranks.collect::<Vec<_>>(), route.method != Method::HEAD)
         });
         Self(routes)
@@ -59,14 +70,16 @@ impl Routes {
         let segments: Vec<_> = path.split('/').map(decoded).collect();
         let mut allowed = Vec::new();
         let mut values = Vec::new();
-        for route in self.0.iter().filter(|it| it.segments.len() == segments.len()) {
+        for route in self.0.iter().filter(|route| route.segments.len() == segments.len()) {
             values.clear();
             let mut pairs = route.segments.iter().zip(&segments);
-            if !pairs.all(|(texts, segment)| capture(texts, segment, &mut values).is_some()) {
+            if !pairs.all(|(texts, segment)| capture(texts, segment, &mut values)) {
                 continue;
             }
             allowed.push(route.method.clone());
-            allowed.extend((route.method == Method::GET).then_some(Method::HEAD));
+            if route.method == Method::GET {
+                allowed.push(Method::HEAD);
+            }
             if allowed.contains(method) {
                 return Ok((route.operation, route.variables(path, &values)));
             }
@@ -104,15 +117,16 @@ impl Route {
     }
 }
 
-/// Adds what stands between `texts` in `segment` to `values`. No variable is empty.
-fn capture<'a>(texts: &[String], segment: &'a str, values: &mut Vec<&'a str>) -> Option<()> {
-    let [first, between @ .., last] = texts else { return (texts[0] == segment).then_some(()) };
-    let mut rest = segment.strip_prefix(first)?.strip_suffix(last)?;
+/// Adds what stands between `texts` in `segment` to `values`, and says whether the segment matches. No variable is empty.
+fn capture<'a>(texts: &[String], segment: &'a str, values: &mut Vec<&'a str>) -> bool {
+    let [first, between @ .., last] = texts else { return texts[0] == segment };
+    let inner = segment.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    let Some(mut rest) = inner else { return false };
     for text in between {
-        let (at, _) = rest.match_indices(text).find(|(at, _)| *at > 0)?;
+        let Some((at, _)) = rest.match_indices(text).find(|(at, _)| *at > 0) else { return false };
         values.push(&rest[..at]);
         rest = &rest[at + text.len()..];
     }
     values.push(rest);
-    (!rest.is_empty()).then_some(())
+    !rest.is_empty()
 }

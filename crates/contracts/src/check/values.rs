@@ -1,7 +1,10 @@
 //! Checks values against the schemas of a document, as they apply to requests.
 
 use super::{Violation, patterns};
-use crate::schemas::{Id, Schemas, children, is_of, kind_of, list, reference};
+use crate::{
+    error::Cause,
+    schemas::{Id, Schemas, children, is_of, kind_of, list, reference},
+};
 use jsonschema::{Draft, Validator, error::ValidationErrorKind as Kind};
 use serde_json::{Number, Value, json};
 use std::collections::BTreeSet;
@@ -19,7 +22,7 @@ pub(super) struct Values {
 }
 
 impl Values {
-    pub(super) fn new(mut schemas: Schemas) -> Result<Self, String> {
+    pub(super) fn new(mut schemas: Schemas) -> Result<Self, Cause> {
         let mut all = schemas.all.clone();
         all.iter_mut().for_each(|one| for_requests(one, &schemas, &BTreeSet::new()));
         all.iter_mut().for_each(patterns::adapt);
@@ -33,11 +36,12 @@ impl Values {
         }
         let references = (0..all.len()).map(|id| (id.to_string(), reference(id)));
         let mut root = json!({"properties": references.collect::<Value>()});
-        root["$defs"] = all.into_iter().enumerate().map(|(id, it)| (id.to_string(), it)).collect();
+        root["$defs"] =
+            all.into_iter().enumerate().map(|(id, schema)| (id.to_string(), schema)).collect();
         let below = |bits: i32| {
             move |number: &Number| match number.as_i128() {
                 Some(whole) => (-(1 << bits)..1 << bits).contains(&whole),
-                None => number.as_f64().is_some_and(|it| it.abs() < 2_f64.powi(bits)),
+                None => number.as_f64().is_some_and(|float| float.abs() < 2_f64.powi(bits)),
             }
         };
         let options = jsonschema::options()
@@ -50,10 +54,13 @@ impl Values {
         let validator = options.build(&root).map_err(|error| {
             let mut path = error.instance_path().as_str().splitn(4, '/').skip(2);
             let id =
-                path.next().and_then(|it| it.parse().ok()).filter(|id| *id < schemas.all.len());
-            let message =
-                crate::bounded(format_args!("{}: {error}", path.next().unwrap_or_default()));
-            id.map_or_else(|| message.clone(), |id| schemas.blame(id, &message))
+                path.next().and_then(|step| step.parse().ok()).filter(|id| *id < schemas.all.len());
+            let place = path.next().unwrap_or_default().to_owned();
+            let cause = Cause::Refused { place, message: error.to_string() };
+            match id {
+                Some(id) => schemas.blame(id, cause),
+                None => cause,
+            }
         })?;
         Ok(Self { schemas, validator })
     }
@@ -70,10 +77,11 @@ impl Values {
             let mut value = &named;
             for (index, step) in path.split('/').skip(1).enumerate() {
                 let name = step.replace("~1", "/").replace("~0", "~");
-                let position = name.parse::<usize>().ok().filter(|_| value.is_array());
-                value = position.map_or(&value[&name], |it| &value[it]);
+                let position = if value.is_array() { name.parse::<usize>().ok() } else { None };
+                value = position.map_or(&value[&name], |position| &value[position]);
                 if index > 0 {
-                    place += &position.map_or_else(|| format!(".{name}"), |it| format!("[{it}]"));
+                    place += &position
+                        .map_or_else(|| format!(".{name}"), |position| format!("[{position}]"));
                 }
             }
             let choices = match error.kind() {
@@ -84,7 +92,7 @@ impl Values {
                 _ => return Err(Violation::bad(&place, error.masked_with("it"))),
             };
             // If only one alternative has the right type, its error says more than that none fits.
-            let mut near = choices.iter().filter(|it| self.may_have_type(it, value));
+            let mut near = choices.iter().filter(|choice| self.may_have_type(choice, value));
             let (Some(only), None) = (near.next().and_then(Schemas::id), near.next()) else {
                 break;
             };
@@ -100,8 +108,8 @@ impl Values {
 
     fn may_have_type(&self, schema: &Value, value: &Value) -> bool {
         let parts = self.schemas.parts(schema);
-        let mut kinds = parts.iter().flat_map(|it| list(&it["type"])).peekable();
-        kinds.peek().is_none() || kinds.any(|it| is_of(kind_of(value), it))
+        let mut kinds = parts.iter().flat_map(|part| list(&part["type"])).peekable();
+        kinds.peek().is_none() || kinds.any(|kind| is_of(kind_of(value), kind))
     }
 }
 
@@ -111,7 +119,9 @@ impl Values {
 fn hide_choices(schema: &mut Value, added: &mut Vec<Value>, next: Id) {
     children(schema).for_each(|(_, inner)| hide_choices(inner, added, next));
     for keyword in ["anyOf", "oneOf"] {
-        let Some(mut choices) = schema.as_object_mut().and_then(|it| it.remove(keyword)) else {
+        let Some(mut choices) =
+            schema.as_object_mut().and_then(|keywords| keywords.remove(keyword))
+        else {
             continue;
         };
         for choice in choices.as_array_mut().into_iter().flatten() {
@@ -126,20 +136,25 @@ fn hide_choices(schema: &mut Value, added: &mut Vec<Value>, next: Id) {
 fn for_requests(schema: &mut Value, schemas: &Schemas, outer: &BTreeSet<String>) {
     let mut read_only = outer.clone();
     let parts = schemas.parts(schema);
-    let members = parts.iter().filter_map(|it| it["properties"].as_object()).flatten();
-    read_only
-        .extend(members.filter(|it| schemas.is_marked(it.1, "readOnly")).map(|it| it.0.clone()));
+    let members = parts.iter().filter_map(|part| part["properties"].as_object()).flatten();
+    for (name, member) in members {
+        if schemas.is_marked(member, "readOnly") {
+            read_only.insert(name.clone());
+        }
+    }
     let names: BTreeSet<_> = list(&schema["required"]).iter().filter_map(Value::as_str).collect();
     let required: Vec<Value> =
-        names.into_iter().filter(|it| !read_only.contains(*it)).map(Into::into).collect();
+        names.into_iter().filter(|name| !read_only.contains(*name)).map(Into::into).collect();
     if let Some(keywords) = schema.as_object_mut() {
         keywords.retain(|keyword, value| match keyword.as_str() {
-            "format" => FORMATS.iter().any(|it| value == it),
+            "format" => FORMATS.iter().any(|format| value == format),
             other => {
                 !matches!(other, "required" | "title" | "deprecated" | "readOnly" | "writeOnly")
             }
         });
-        keywords.extend((!required.is_empty()).then(|| ("required".to_owned(), required.into())));
+        if !required.is_empty() {
+            keywords.insert("required".to_owned(), required.into());
+        }
     }
     for (keyword, inner) in children(schema) {
         match keyword {

@@ -42,7 +42,8 @@ pub(super) fn of<'a>(schemas: &'a Schemas, start: &[&'a Value]) -> Option<Vec<Al
         }
         // A subtype that includes its parent has already made the parent's choice among the subtypes.
         choices.retain(|all| {
-            !all.is_empty() && !all.iter().any(|it| one.has(schemas.target(it).unwrap_or(it)))
+            !all.is_empty()
+                && !all.iter().any(|choice| one.has(schemas.target(choice).unwrap_or(choice)))
         });
         let choice = choices.pop();
         if steps > STEPS_MAX
@@ -51,9 +52,9 @@ pub(super) fn of<'a>(schemas: &'a Schemas, start: &[&'a Value]) -> Option<Vec<Al
             return None;
         }
         match choice {
-            Some(all) => {
-                open.extend(all.iter().rev().map(|it| (one.clone(), vec![it], choices.clone())))
-            }
+            Some(all) => open.extend(
+                all.iter().rev().map(|choice| (one.clone(), vec![choice], choices.clone())),
+            ),
             None => done.push(one),
         }
     }
@@ -71,7 +72,7 @@ pub(super) fn is_equal(one: &Value, other: &Value) -> bool {
 
 impl<'a> Alternative<'a> {
     fn has(&self, part: &Value) -> bool {
-        self.parts.iter().any(|it| ptr::eq(*it, part))
+        self.parts.iter().any(|included| ptr::eq(*included, part))
     }
 
     fn add(&mut self, part: &'a Value, schemas: &'a Schemas) {
@@ -86,7 +87,9 @@ impl<'a> Alternative<'a> {
             .flatten()
         {
             match &mut self.values {
-                Some(values) => values.retain(|it| listed.iter().any(|other| is_equal(it, other))),
+                Some(values) => {
+                    values.retain(|value| listed.iter().any(|other| is_equal(value, other)))
+                }
                 None => self.values = Some(listed.iter().collect()),
             }
         }
@@ -94,7 +97,7 @@ impl<'a> Alternative<'a> {
 
     /// The values that its schemas have for `keyword`.
     pub(super) fn all(&self, keyword: &str) -> Vec<&'a Value> {
-        self.parts.iter().filter_map(|it| it.get(keyword)).collect()
+        self.parts.iter().filter_map(|part| part.get(keyword)).collect()
     }
 
     pub(super) fn entries(
@@ -106,18 +109,23 @@ impl<'a> Alternative<'a> {
 
     /// The schemas of the members that it does not name.
     pub(super) fn rest(&self) -> Vec<&'a Value> {
-        let all = ["additionalProperties", "unevaluatedProperties"].map(|it| self.all(it));
-        all.into_iter().flatten().filter(|it| !is_open(it)).collect()
+        let all =
+            ["additionalProperties", "unevaluatedProperties"].map(|keyword| self.all(keyword));
+        all.into_iter().flatten().filter(|schema| !is_open(schema)).collect()
     }
 
     /// The schemas of the member `name`.
     pub(super) fn member(&self, name: &str) -> Vec<&'a Value> {
         let matches = |pattern| {
             jsonschema::validator_for(&json!({"pattern": pattern}))
-                .is_ok_and(|it| it.is_valid(&name.into()))
+                .is_ok_and(|validator| validator.is_valid(&name.into()))
         };
         let mut own = self.members.get(name).cloned().unwrap_or_default();
-        own.extend(self.entries("patternProperties").filter(|it| matches(it.0)).map(|it| it.1));
+        for (pattern, schema) in self.entries("patternProperties") {
+            if matches(pattern) {
+                own.push(schema);
+            }
+        }
         if own.is_empty() { self.rest() } else { own }
     }
 
@@ -126,11 +134,10 @@ impl<'a> Alternative<'a> {
     }
 
     pub(super) fn allows(&self, kind: &str) -> bool {
-        let is_kind = |it: &Value| is_of(kind, it);
-        self.parts
-            .iter()
-            .all(|it| **it != false && it.get("type").is_none_or(|it| list(it).iter().any(is_kind)))
-            && self.values.as_ref().is_none_or(|all| all.iter().any(|it| kind_of(it) == kind))
+        let is_kind = |name: &Value| is_of(kind, name);
+        self.parts.iter().all(|part| {
+            **part != false && part.get("type").is_none_or(|types| list(types).iter().any(is_kind))
+        }) && self.values.as_ref().is_none_or(|all| all.iter().any(|value| kind_of(value) == kind))
     }
 
     /// How likely it is that `other` is another version of this object.
@@ -140,7 +147,9 @@ impl<'a> Alternative<'a> {
             .iter()
             .filter_map(|(name, own)| Some((own[0], other.members.get(name)?[0])));
         let is_tag = |(one, other): &(&Value, &Value)| {
-            ["enum", "const"].iter().any(|it| one.get(it).is_some() && one[it] == other[it])
+            ["enum", "const"]
+                .iter()
+                .any(|keyword| one.get(keyword).is_some() && one[keyword] == other[keyword])
         };
         let own = self.required();
         let others = other.required();
@@ -151,7 +160,7 @@ impl<'a> Alternative<'a> {
         (
             self.labels.intersection(&other.labels).count(),
             score,
-            shared.filter(|it| it.0 == it.1).count(),
+            shared.filter(|(one, other)| one == other).count(),
         )
     }
 }

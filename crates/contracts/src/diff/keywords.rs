@@ -3,7 +3,7 @@
 use super::{
     Verdict::{self, Breaking, Undecided},
     alternatives::{Alternative, is_equal, is_open},
-    graph::{Pair, Way},
+    pair::{Fault, Pair, Way},
 };
 use crate::schemas::{Schemas, kind_of, list};
 use serde_json::Value;
@@ -28,8 +28,7 @@ pub(super) struct Fit<'a, 'b> {
     writer: &'b Alternative<'a>,
     reader: &'b Alternative<'a>,
     way: Way,
-    /// Each with its place below the value, and its message.
-    pub(super) faults: Vec<(Verdict, String, String)>,
+    pub(super) faults: Vec<Fault>,
     /// The pairs that have to fit too, each with its place below the value.
     pub(super) inner: Vec<(String, Pair<'a>)>,
 }
@@ -61,14 +60,14 @@ impl<'a, 'b> Fit<'a, 'b> {
                 fit.bounds(&["minimum", "exclusiveMinimum"], &["maximum", "exclusiveMaximum"]);
                 fit.implied("multipleOf", Breaking, |one, other| {
                     let times = one.as_f64().zip(other.as_f64()).map(|(one, other)| one / other);
-                    times.is_some_and(|it| it >= 0.5 && (it - it.round()).abs() < 1e-9)
+                    times.is_some_and(|times| times >= 0.5 && (times - times.round()).abs() < 1e-9)
                 });
             }
             _ => return fit,
         }
         if !matches!(kind, "object" | "array") {
             fit.implied("format", Breaking, |one, other| {
-                one == other || WIDER.iter().any(|it| one == it.0 && other == it.1)
+                one == other || WIDER.iter().any(|(narrow, wide)| one == narrow && other == wide)
             });
         }
         for keyword in ["not", "if"] {
@@ -80,7 +79,11 @@ impl<'a, 'b> Fit<'a, 'b> {
     }
 
     fn fault(&mut self, verdict: Verdict, step: &str, message: impl std::fmt::Display) {
-        self.faults.push((verdict, step.to_owned(), crate::bounded(message)));
+        self.faults.push(Fault {
+            verdict,
+            place: step.to_owned(),
+            message: crate::bounded(message),
+        });
     }
 
     fn unmatched(&mut self, keyword: &str) {
@@ -101,7 +104,7 @@ impl<'a, 'b> Fit<'a, 'b> {
         let written = self.writer.all(keyword);
         for read in self.reader.all(keyword) {
             match written.first() {
-                _ if *read == false || written.iter().any(|it| implies(it, read)) => {}
+                _ if *read == false || written.iter().any(|value| implies(value, read)) => {}
                 None => self.unmatched(keyword),
                 Some(_) if read.is_object() || read.is_array() => {
                     self.fault(otherwise, "", format_args!("{keyword} changed"))
@@ -123,8 +126,10 @@ impl<'a, 'b> Fit<'a, 'b> {
     }
 
     fn pair(&mut self, keyword: &str, step: &str, [written, mut read]: Pair<'a>) {
-        read.retain(|it| !is_open(it));
-        if read.iter().any(|it| **it == false) && !written.iter().any(|it| **it == false) {
+        read.retain(|schema| !is_open(schema));
+        if read.iter().any(|schema| **schema == false)
+            && !written.iter().any(|schema| **schema == false)
+        {
             self.unmatched(&format!("{keyword}: false"));
         } else if !read.is_empty() {
             self.inner.push((step.to_owned(), [written, read]));
@@ -138,22 +143,24 @@ impl<'a, 'b> Fit<'a, 'b> {
             (None, _) if kind == "null" => {}
             (None, Some(read))
                 if kind == "boolean"
-                    && [true, false].iter().all(|it| read.iter().any(|one| *one == it)) => {}
+                    && [true, false]
+                        .iter()
+                        .all(|boolean| read.iter().any(|one| *one == boolean)) => {}
             (None, _) => self.unmatched("a list of the only values"),
             (Some(written), _) => {
                 let read: Vec<_> =
-                    readers.iter().filter_map(|it| it.values.as_ref()).flatten().collect();
-                let texts: HashSet<_> = read.iter().filter_map(|it| it.as_str()).collect();
+                    readers.iter().filter_map(|reader| reader.values.as_ref()).flatten().collect();
+                let texts: HashSet<_> = read.iter().filter_map(|value| value.as_str()).collect();
                 let is_read = |one: &Value| match one.as_str() {
                     Some(text) => texts.contains(text),
                     None => {
-                        read.iter().any(|it| is_equal(one, it))
+                        read.iter().any(|value| is_equal(one, value))
                             || (is_spelled && texts.contains(&*one.to_string()))
                     }
                 };
                 let lost: Vec<_> = written
                     .iter()
-                    .filter(|it| kind_of(it) == kind && !is_read(it))
+                    .filter(|value| kind_of(value) == kind && !is_read(value))
                     .map(ToString::to_string)
                     .collect();
                 if !lost.is_empty() {
@@ -180,10 +187,9 @@ impl<'a, 'b> Fit<'a, 'b> {
                     .then(one.1.cmp(&other.1))
             };
             let [written, read] = [self.writer, self.reader].map(|side| {
-                let all = keywords
-                    .iter()
-                    .enumerate()
-                    .flat_map(|(index, it)| side.all(it).into_iter().map(move |it| (it, index)));
+                let all = keywords.iter().enumerate().flat_map(|(index, keyword)| {
+                    side.all(keyword).into_iter().map(move |value| (value, index))
+                });
                 all.max_by(compare)
             });
             let show = |(value, index): (&Value, usize)| format!("{} {value}", keywords[index]);
@@ -209,10 +215,15 @@ impl<'a, 'b> Fit<'a, 'b> {
             self.nested(keyword, "[]");
         }
         let prefixes = [self.writer, self.reader].map(|side| side.all("prefixItems"));
-        for index in 0..prefixes.iter().flatten().map(|it| list(it).len()).max().unwrap_or(0) {
+        for index in
+            0..prefixes.iter().flatten().map(|prefix| list(prefix).len()).max().unwrap_or(0)
+        {
             let pair = [self.writer, self.reader].map(|side| {
-                let own: Vec<_> =
-                    side.all("prefixItems").into_iter().filter_map(|it| it.get(index)).collect();
+                let own: Vec<_> = side
+                    .all("prefixItems")
+                    .into_iter()
+                    .filter_map(|prefix| prefix.get(index))
+                    .collect();
                 if own.is_empty() { side.all("items") } else { own }
             });
             self.pair("items", &format!("[{index}]"), pair);
@@ -228,9 +239,13 @@ impl<'a, 'b> Fit<'a, 'b> {
             [("patternProperties", ".*"), ("dependentSchemas", ""), ("dependentRequired", "")]
         {
             for (name, read) in self.reader.entries(keyword) {
-                let written: Vec<_> =
-                    self.writer.entries(keyword).filter(|it| it.0 == name).map(|it| it.1).collect();
-                let is_promised = |one| written.iter().any(|it| list(it).contains(one));
+                let written: Vec<_> = self
+                    .writer
+                    .entries(keyword)
+                    .filter(|(key, _)| *key == name)
+                    .map(|(_, value)| value)
+                    .collect();
+                let is_promised = |one| written.iter().any(|names| list(names).contains(one));
                 if !read.is_array() && !written.is_empty() {
                     self.pair(keyword, step, [written, vec![read]]);
                 } else if !read.as_array().is_some_and(|names| names.iter().all(is_promised)) {
@@ -248,13 +263,14 @@ impl<'a, 'b> Fit<'a, 'b> {
             writer.members.keys().chain(reader.members.keys()).chain(&needed).collect();
         for name in names {
             let step = format!(".{name}");
-            let [written, read] = [writer, reader].map(|it| it.member(name));
-            let is_marked = |all: &[&Value], mark| all.iter().any(|it| schemas.is_marked(it, mark));
+            let [written, read] = [writer, reader].map(|side| side.member(name));
+            let is_marked =
+                |all: &[&Value], mark| all.iter().any(|schema| schemas.is_marked(schema, mark));
             let hidden = if way.is_request { "readOnly" } else { "writeOnly" };
             let is_promised = promised.contains(name) && !is_marked(&written, hidden);
             let is_sent = (is_promised || !written.is_empty())
                 && !is_marked(&written, hidden)
-                && !written.iter().any(|it| **it == false);
+                && !written.iter().any(|schema| **schema == false);
             // An old client cannot rely on a member that was never described, or whose end was announced.
             let is_spared = !way.old_writes
                 && written.is_empty()
@@ -269,7 +285,7 @@ impl<'a, 'b> Fit<'a, 'b> {
                     way.say("it is now required", "it is no longer always sent"),
                 );
             }
-            if is_sent && read.iter().any(|it| **it == false) {
+            if is_sent && read.iter().any(|schema| **schema == false) {
                 self.fault(
                     Breaking,
                     &step,
@@ -284,7 +300,7 @@ impl<'a, 'b> Fit<'a, 'b> {
 
 /// The order of two numbers, exact for whole ones.
 fn order(one: &Value, other: &Value) -> Ordering {
-    let whole = |it: &Value| it.as_number()?.as_i128();
+    let whole = |value: &Value| value.as_number()?.as_i128();
     let exact = whole(one).zip(whole(other)).map(|(one, other)| one.cmp(&other));
     exact.or_else(|| one.as_f64().partial_cmp(&other.as_f64())).unwrap_or(Ordering::Equal)
 }
@@ -300,10 +316,10 @@ pub(super) fn is_same(schemas: &Schemas, one: &[&Value], other: &[&Value]) -> bo
                 todo.extend(one.iter().zip(other))
             }
             (Value::Object(own), Value::Object(others))
-                if own.len() == others.len() && own.keys().all(|it| others.contains_key(it)) =>
+                if own.len() == others.len() && own.keys().all(|key| others.contains_key(key)) =>
             {
                 let targets = schemas.target(one).zip(schemas.target(other));
-                let members = own.iter().filter(|it| it.0 != "$ref" || targets.is_none());
+                let members = own.iter().filter(|(key, _)| *key != "$ref" || targets.is_none());
                 todo.extend(members.map(|(name, value)| (value, &other[name])).chain(targets));
             }
             _ if one == other => {}

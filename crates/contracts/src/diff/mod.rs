@@ -6,15 +6,18 @@
 mod alternatives;
 mod graph;
 mod keywords;
+mod pair;
 
 use crate::{
-    bounded,
-    document::{self, Message, Operation, Parameter, template},
+    DocumentError, bounded,
+    document::{self, Message, Operation, Parameter},
     files::Files,
     media,
-    schemas::{Id, Schemas},
+    schemas::{Id, Purpose, Schemas},
+    template::Template,
 };
-use graph::{Graph, Way};
+use graph::Graph;
+use pair::Way;
 use serde::Serialize;
 use std::{collections::HashMap, path::Path};
 
@@ -45,26 +48,34 @@ pub enum Verdict {
 ///
 /// # Errors
 /// A document cannot be read, or the two are too large to compare.
-pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, String> {
+pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, DocumentError> {
     let mut schemas = Schemas::default();
-    let old = document::read(&Files::default(), old, &mut schemas, true)?;
-    let new = document::read(&Files::default(), new, &mut schemas, true)?;
-    let key = |it: &Operation| (it.is_webhook, it.method.clone(), template(&it.path).0.join("{}"));
+    let old = document::read(&Files::default(), old, &mut schemas, Purpose::Compare)?;
+    let new = document::read(&Files::default(), new, &mut schemas, Purpose::Compare)?;
+    let key = |operation: &Operation| {
+        (
+            operation.is_webhook,
+            operation.method.clone(),
+            Template::new(&operation.path).texts.join("{}"),
+        )
+    };
     let mut successors = HashMap::<_, Vec<_>>::new();
-    new.iter().for_each(|it| successors.entry(key(it)).or_default().push(it));
+    for operation in &new {
+        successors.entry(key(operation)).or_default().push(operation);
+    }
     let graph = Graph::new(&schemas);
-    let mut all =
+    let mut comparison =
         Comparison { graph, operation: String::new(), changes: Vec::new(), roots: Vec::new() };
     for old in &old {
         let kind = if old.is_webhook { "webhook " } else { "" };
-        all.operation = format!("{} {kind}{}", old.method, old.path);
+        comparison.operation = format!("{} {kind}{}", old.method, old.path);
         let new = successors
             .get(&key(old))
-            .and_then(|it| it.iter().max_by_key(|new| new.path == old.path));
+            .and_then(|candidates| candidates.iter().max_by_key(|new| new.path == old.path));
         match (new, &old.sunset) {
-            (Some(new), _) => all.operations(old, new),
-            (None, _) if !old.is_deprecated => all.breaks("operation", "it was removed"),
-            (None, Some(day)) => all.add(
+            (Some(new), _) => comparison.operations(old, new),
+            (None, _) if !old.is_deprecated => comparison.breaks("operation", "it was removed"),
+            (None, Some(day)) => comparison.add(
                 Verdict::Undecided,
                 "operation",
                 &format!("it was removed, and is promised until {day}"),
@@ -72,16 +83,16 @@ pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, String> {
             (None, None) => {}
         }
     }
-    all.graph.solve()?;
-    for (operation, place, node) in std::mem::take(&mut all.roots) {
-        all.operation = operation;
-        for (verdict, inner, message) in all.graph.faults(node) {
-            all.add(verdict, &format!("{place}{inner}"), &message);
+    comparison.graph.solve()?;
+    for (operation, place, node) in std::mem::take(&mut comparison.roots) {
+        comparison.operation = operation;
+        for fault in comparison.graph.faults(node) {
+            comparison.add(fault.verdict, &format!("{place}{}", fault.place), &fault.message);
         }
     }
-    all.changes.sort();
-    all.changes.dedup();
-    Ok(all.changes)
+    comparison.changes.sort();
+    comparison.changes.dedup();
+    Ok(comparison.changes)
 }
 
 struct Comparison<'a> {
@@ -109,7 +120,7 @@ impl Comparison<'_> {
 
     fn operations(&mut self, old: &Operation, new: &Operation) {
         for way in
-            old.security.iter().filter(|has| !new.security.iter().any(|it| it.is_subset(has)))
+            old.security.iter().filter(|has| !new.security.iter().any(|needs| needs.is_subset(has)))
         {
             let had = way.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
             let had = if had.is_empty() { "no credentials" } else { &had };
@@ -120,7 +131,7 @@ impl Comparison<'_> {
         let way = Way { is_request: false, old_writes: old.is_webhook, is_text: false };
         for (status, before) in &old.responses {
             let range = format!("{}XX", status.chars().next().unwrap_or_default());
-            let find = |status: &str| new.responses.iter().find(|it| it.0 == status);
+            let find = |status: &str| new.responses.iter().find(|(code, _)| code == status);
             let place = format!("response.{}", status.to_lowercase());
             match find(status).or_else(|| find(&range)) {
                 Some((_, after)) => {
@@ -136,20 +147,25 @@ impl Comparison<'_> {
         let [writer, reader] = way.order(both);
         let [written_path, read_path] = way.order(paths);
         // The name of a path's variable is not on the wire; its position is.
-        let key = |it: &Parameter, path| {
-            let position =
-                template(path).1.iter().position(|name| it.location == "path" && *name == it.name);
-            position.ok_or_else(|| it.place())
+        let key = |parameter: &Parameter, path| {
+            let position = Template::new(path)
+                .names
+                .iter()
+                .position(|name| parameter.location == "path" && *name == parameter.name);
+            position.ok_or_else(|| parameter.place())
         };
-        let written: HashMap<_, _> =
-            writer.parameters.iter().map(|it| (key(it, written_path), it)).collect();
+        let written: HashMap<_, _> = writer
+            .parameters
+            .iter()
+            .map(|parameter| (key(parameter, written_path), parameter))
+            .collect();
         let required = way.say("it is now required", "it is no longer always sent");
         for read in &reader.parameters {
             let place = format!("{prefix}{}", read.place());
             let written = written.get(&key(read, read_path));
             if read.is_required
                 && read.location != "path"
-                && !written.is_some_and(|it| it.is_required)
+                && !written.is_some_and(|written| written.is_required)
             {
                 self.breaks(&place, required);
             }
@@ -176,7 +192,7 @@ impl Comparison<'_> {
             let narrower = || {
                 new.content
                     .iter()
-                    .find(|it| !way.old_writes && media::closeness(&range, &it.0).is_some())
+                    .find(|(media, _)| !way.old_writes && media::closeness(&range, media).is_some())
             };
             match media::best(&new.content, name).or_else(narrower) {
                 Some((_, after)) => self.schemas(

@@ -39,7 +39,7 @@ fn a_misspelt_constraint_is_refused() {
     ] {
         let folder = folder(&[("api.yaml", &taking("3.1.0", &format!("A: {{{slip}}}")))]);
         let path = folder.path().join("api.yaml");
-        let error = Contract::load(&path).unwrap_err();
+        let error = Contract::load(&path).unwrap_err().to_string();
         assert!(error.contains(&format!("write {meant},")), "{error}");
         assert_eq!(diff(&path, &path).unwrap(), []);
     }

@@ -21,6 +21,7 @@ fn folder(files: &[(&str, &str)]) -> TempDir {
 
 fn load(text: &str) -> Result<Contract, String> {
     Contract::load(&folder(&[("api.yaml", text)]).path().join("api.yaml"))
+        .map_err(|error| error.to_string())
 }
 
 /// `ok`, or the status and place of the violation. `request` is a method and a target, and then a header on each line.
