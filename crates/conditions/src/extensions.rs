@@ -10,7 +10,7 @@
 
 use crate::{
     ENV,
-    meter::{self, CelResult, wrong_operands},
+    budget::{self, CelResult, wrong_operands},
     numbers, time,
 };
 use cel::{
@@ -141,12 +141,12 @@ fn prepare(args: &mut Vec<CowVal<'_, '_>>) -> Result<String, ExecutionError> {
     let name = name.downcast_ref::<CelString>().ok_or_else(wrong_operands)?.inner();
     let mut size = 0;
     for value in args.iter_mut() {
-        size += meter::pay_for_copy(value.as_ref())?;
+        size += budget::pay_for_copy(value.as_ref())?;
         if let Some(number) = expected_number(name, value.as_ref()) {
             *value = number;
         }
     }
-    meter::pay(cost(name, args, size).saturating_add(UNITS_PER_CALL))?;
+    budget::pay(cost(name, args, size).saturating_add(UNITS_PER_CALL))?;
     Ok(name.to_owned())
 }
 
@@ -182,18 +182,20 @@ fn mixed_numbers_as_doubles<'v>(list: &dyn Val) -> Option<CelList<'v>> {
 /// The most that a call costs beyond a copy of its operands, which take `size` units to read.
 fn cost(name: &str, args: &[CowVal<'_, '_>], size: u64) -> u64 {
     let text = |at: usize| {
-        args.get(at).and_then(|it| it.downcast_ref::<CelString>()).map_or("", |it| it.inner())
+        args.get(at)
+            .and_then(|argument| argument.downcast_ref::<CelString>())
+            .map_or("", |text| text.inner())
     };
     let bytes = |at: usize| text(at).len() as u64;
     let count = |at: usize| u64::try_from(*args.get(at)?.downcast_ref::<CelInt>()?.inner()).ok();
     let found = |part: &str, limit: Option<u64>| {
         (text(0).matches(part).count() as u64).min(limit.unwrap_or(u64::MAX))
     };
-    let list = args.first().and_then(|it| it.downcast_ref::<CelList>());
+    let list = args.first().and_then(|argument| argument.downcast_ref::<CelList>());
     let items = list.map_or(0, |list| list.len() as u64);
     match name {
-        "replace" => found(text(1), count(3)).saturating_mul(meter::units_to_write(bytes(2))),
-        "join" => items.saturating_mul(meter::units_to_write(bytes(1))),
+        "replace" => found(text(1), count(3)).saturating_mul(budget::units_to_write(bytes(2))),
+        "join" => items.saturating_mul(budget::units_to_write(bytes(1))),
         "split" => found(text(1), count(2)) * UNITS_PER_ITEM,
         "format" => found("%", None) * UNITS_PER_CLAUSE + size * FORMAT_FACTOR,
         "indexOf" | "lastIndexOf" => bytes(0).saturating_mul(bytes(1)) / COMPARISONS_PER_UNIT,

@@ -19,7 +19,7 @@
 //! Invariants, even for untrusted rules and documents:
 //!
 //! - compilation and evaluation terminate, within the stack of a worker thread, and neither panics;
-//! - an evaluation takes some tenths of a second at most, and memory in proportion (`meter.rs`);
+//! - an evaluation takes some tenths of a second at most, and memory in proportion (`meter.rs`, `budget.rs`);
 //! - a condition that cannot be evaluated (for example, the document lacks a field) is false;
 //! - one that is stopped at the limit is [`Undecided`];
 //! - a condition that could never be evaluated, because it names an unknown variable, is rejected when it is compiled.
@@ -34,6 +34,8 @@
 //! ```
 #![forbid(unsafe_code)]
 
+mod allowance;
+mod budget;
 mod compile;
 mod extensions;
 mod meter;
@@ -44,6 +46,8 @@ mod term;
 mod tests;
 mod time;
 
+use allowance::Unresolved;
+use budget::Evaluated;
 use cel::{
     Context, Env,
     common::{
@@ -55,7 +59,7 @@ use cel::{
     },
 };
 use meter::Metered;
-use plain::{Plain, Unresolved};
+use plain::Plain;
 use serde_json::Value;
 use std::{
     cell::OnceCell,
@@ -145,6 +149,20 @@ pub enum Undecided {
     Panicked(String),
 }
 
+/// Why an expression has no value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EvaluationError {
+    /// It failed, or was too much work. The text is that of the `cel` crate.
+    #[error("{0}")]
+    Failed(String),
+    /// The `cel` crate panicked.
+    #[error("the evaluation panicked")]
+    Panicked,
+    /// Its value is of a type that JSON lacks.
+    #[error("the result cannot be represented in JSON")]
+    NotJson,
+}
+
 /// A document that conditions are evaluated on.
 pub struct Subject<'a> {
     document: &'a Value,
@@ -194,8 +212,9 @@ impl fmt::Debug for Subject<'_> {
 const MEMBERS: &str = "";
 
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
-    let mut env = meter::environment();
-    let declared = [numbers::declare, time::declare, extensions::declare].map(|it| it(&mut env));
+    let mut env = budget::environment();
+    let declared =
+        [numbers::declare, time::declare, extensions::declare].map(|declare| declare(&mut env));
     debug_assert!(declared.iter().all(Result::is_ok), "{declared:?}");
     Arc::new(env)
 });
@@ -247,10 +266,10 @@ impl Condition {
         })?;
         let condition = Self { rule: rule.to_owned(), variable, metered, plain };
         // A rule that exceeds the budget for the smallest document exceeds it for all.
-        match condition.evaluate(&Subject::new(&Value::Null)) {
-            (_, false) => Err(ConditionError::TooMuch { rule: condition.rule }),
-            (_, true) => Ok(condition),
+        if !condition.evaluate(&Subject::new(&Value::Null)).is_within_budget {
+            return Err(ConditionError::TooMuch { rule: condition.rule });
         }
+        Ok(condition)
     }
 
     /// Whether the condition is known to be true for `subject`. Use [`Condition::decide`] unless false is the safe answer.
@@ -278,15 +297,15 @@ impl Condition {
     /// The value of the expression for `subject`, whatever its type, within the same limits.
     ///
     /// # Errors
-    /// A message, if the evaluation fails or JSON cannot represent the result.
-    pub fn value(&self, subject: &Subject<'_>) -> Result<Value, String> {
-        let result = self.evaluate(subject).0.map_err(|_| "the evaluation panicked")?;
-        let value = result.map_err(|error| error.to_string())?;
-        to_json(&value).ok_or_else(|| "the result cannot be represented in JSON".to_owned())
+    /// See [`EvaluationError`].
+    pub fn value(&self, subject: &Subject<'_>) -> Result<Value, EvaluationError> {
+        let result = self.evaluate(subject).result.map_err(|_| EvaluationError::Panicked)?;
+        let value = result.map_err(|error| EvaluationError::Failed(error.to_string()))?;
+        to_json(&value).ok_or(EvaluationError::NotJson)
     }
 
-    /// Returns the result of the `cel` crate, and whether the evaluation stayed within its budget.
-    fn evaluate(&self, subject: &Subject<'_>) -> (thread::Result<cel::ResolveResult>, bool) {
+    /// Evaluates with the `cel` crate.
+    fn evaluate(&self, subject: &Subject<'_>) -> Evaluated<thread::Result<cel::ResolveResult>> {
         self.metered.run(|rule| {
             // As with the compiler, a panic for some document must not reach the caller.
             catch_unwind(AssertUnwindSafe(|| subject.execute(rule, self.variable)))
@@ -294,10 +313,10 @@ impl Condition {
     }
 
     fn decide_in_cel(&self, subject: &Subject<'_>) -> Result<bool, Undecided> {
-        let (result, within_budget) = self.evaluate(subject);
+        let Evaluated { result, is_within_budget } = self.evaluate(subject);
         match result {
             Ok(Ok(cel::Value::Bool(holds))) => Ok(holds),
-            Ok(Err(_)) if !within_budget => Err(Undecided::TooMuch(self.rule.clone())),
+            Ok(Err(_)) if !is_within_budget => Err(Undecided::TooMuch(self.rule.clone())),
             Ok(Ok(_)) => {
                 tracing::debug!(
                     rule = self.rule,

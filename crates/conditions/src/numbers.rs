@@ -4,7 +4,7 @@
 //! the operators are replaced by functions that convert operands of different types. Operands of the same type are left
 //! to the `cel` crate: running sagas rely on their results, such as `7 / 2 == 3`.
 
-use crate::{meter::CelResult, term::Operator, time};
+use crate::{budget::CelResult, term::Operator, time};
 use cel::{
     DeclarationError, Env, ExecutionError,
     common::{

@@ -6,45 +6,15 @@
 //! convert the document to its own types first, which takes most of its time. All other conditions are left to it, and
 //! a property test checks that both give the same results.
 
-use crate::{meter, term::Term};
+use crate::{
+    allowance::{Allowance, Resolved, Unresolved},
+    budget,
+    term::Term,
+};
 use cel::common::ast::{CallExpr, ComprehensionExpr, Expr, IdedExpr, LiteralValue, operators};
 use regex::Regex;
 use serde_json::Value;
-use std::{cell::Cell, cmp::Ordering};
-
-/// Bytes of a string that are read for one unit.
-const BYTES_PER_UNIT: usize = 16;
-
-/// Why the fast path has no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unresolved {
-    /// CEL's error value: a missing field, or a wrong type. It propagates through every operator, unless the other side
-    /// of an `&&` is false, or that of an `||` true.
-    Error,
-    /// The `cel` crate has to evaluate it.
-    NeedsCel,
-}
-
-pub(super) type Resolved<T> = Result<T, Unresolved>;
-
-/// The remaining budget of a fast-path evaluation. When it is exhausted, the `cel` crate takes over, and its finer
-/// metering decides whether the document is too expensive.
-pub(super) struct Allowance(Cell<usize>);
-
-impl Allowance {
-    /// A node, an item of a list and [`BYTES_PER_UNIT`] bytes of a string cost one unit each: a millisecond or two in
-    /// all.
-    const UNITS: usize = 100_000;
-
-    pub(super) fn take(&self, units: usize) -> Resolved<()> {
-        self.0.set(self.0.get().checked_sub(units).ok_or(Unresolved::NeedsCel)?);
-        Ok(())
-    }
-
-    pub(super) fn read(&self, text: &str) -> Resolved<()> {
-        self.take(text.len() / BYTES_PER_UNIT)
-    }
-}
+use std::cmp::Ordering;
 
 /// A condition in the fast-path subset.
 pub(super) enum Plain {
@@ -120,7 +90,7 @@ impl Plain {
                 let Expr::Literal(LiteralValue::String(pattern)) = &pattern.expr else {
                     return None;
                 };
-                Some(Self::Matches(term(field)?, meter::compile(pattern.inner()).ok()?))
+                Some(Self::Matches(term(field)?, budget::compile_regex(pattern.inner()).ok()?))
             }
             _ => None,
         }
@@ -146,7 +116,7 @@ impl Plain {
 
     /// Whether the condition is true for `document`.
     pub(super) fn holds(&self, document: &Value) -> Resolved<bool> {
-        self.evaluate(document, &Allowance(Cell::new(Allowance::UNITS)))
+        self.evaluate(document, &Allowance::new())
     }
 
     fn evaluate(&self, document: &Value, allowance: &Allowance) -> Resolved<bool> {

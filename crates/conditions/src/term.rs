@@ -1,6 +1,6 @@
 //! The operands of fast-path CEL conditions: fields, literals, and values computed from them.
 
-use crate::plain::{Allowance, Resolved, Unresolved};
+use crate::allowance::{Allowance, Resolved, Unresolved};
 use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, operators};
 use serde_json::{Number, Value};
 use std::borrow::Cow;
@@ -173,7 +173,7 @@ impl Operator {
             };
             return number.map(Number::from);
         }
-        let float = |number: &Number| number.as_f64().filter(|_| number.is_f64());
+        let float = |number: &Number| if number.is_f64() { number.as_f64() } else { None };
         let left = float(left)?;
         let right = float(right)?;
         match self {

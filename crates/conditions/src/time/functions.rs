@@ -1,7 +1,7 @@
 //! The conversions and accessors of timestamps and durations.
 
 use super::{Duration, TimeError, Timestamp, text};
-use crate::meter::{self, CelResult, wrong_operands};
+use crate::budget::{self, CelResult, wrong_operands};
 use cel::{
     DeclarationError, Env, ExecutionError,
     common::{
@@ -84,7 +84,7 @@ fn parse<'b, 'v, T: FromStr<Err = TimeError> + Val + 'static>(
 ) -> CelResult<'b, 'v> {
     let text = first::<CelString>(&args)?;
     // Parsing is much slower than the copy that the operand was charged for.
-    meter::pay(text.len() as u64)?;
+    budget::pay(text.len() as u64)?;
     Ok(CowVal::owned(text.parse::<T>()?))
 }
 
@@ -99,7 +99,7 @@ fn local(args: &[CowVal<'_, '_>]) -> Result<DateTime, ExecutionError> {
     let Some(zone) = args.get(1).and_then(|zone| zone.downcast_ref::<CelString>()) else {
         return Ok(time.0);
     };
-    meter::pay(UNITS_PER_ZONE)?;
+    budget::pay(UNITS_PER_ZONE)?;
     let offset = match text::offset(zone) {
         Some(offset) => offset,
         None => {

@@ -9,7 +9,7 @@ mod text;
 pub(super) use functions::declare;
 pub(super) use text::as_strings;
 
-use crate::{meter::CelResult, term::Operator};
+use crate::{budget::CelResult, term::Operator};
 use cel::{
     ExecutionError,
     common::{
@@ -86,8 +86,10 @@ pub(super) fn calculate<'b, 'v>(
     left: &dyn Val,
     right: &dyn Val,
 ) -> Option<CelResult<'b, 'v>> {
-    let length = |value: &dyn Val| value.downcast_ref::<Duration>().map(|it| it.signed());
-    let duration = |it: SignedDuration| Duration::from_nanos(it.as_nanos()).map(CowVal::owned);
+    let length =
+        |value: &dyn Val| value.downcast_ref::<Duration>().map(|duration| duration.signed());
+    let duration =
+        |length: SignedDuration| Duration::from_nanos(length.as_nanos()).map(CowVal::owned);
     let left_time = left.downcast_ref::<Timestamp>();
     let right_time = right.downcast_ref::<Timestamp>();
     let result = match (left_time, operator, right_time) {

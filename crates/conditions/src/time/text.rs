@@ -21,7 +21,7 @@ impl FromStr for Timestamp {
         let zone_at = text.rfind(['Z', 'z', '+', '-']).ok_or(TimeError::TimestampSyntax)?;
         let (local, zone) = text.split_at(zone_at);
         let (whole, fraction) = local.split_once('.').unwrap_or((local, ""));
-        if !has_shape(whole, DATE_AND_TIME) || !fraction.bytes().all(|it| it.is_ascii_digit()) {
+        if !has_shape(whole, DATE_AND_TIME) || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(TimeError::TimestampSyntax);
         }
         let offset = match zone {
@@ -55,10 +55,11 @@ impl FromStr for Duration {
         if rest == "0" {
             return Ok(Self(0));
         }
-        let in_number = |it: char| it.is_ascii_digit() || it == '.';
+        let in_number = |character: char| character.is_ascii_digit() || character == '.';
         let mut total: i128 = 0;
         loop {
-            let unit_at = rest.find(|it| !in_number(it)).ok_or(TimeError::DurationSyntax)?;
+            let unit_at =
+                rest.find(|character| !in_number(character)).ok_or(TimeError::DurationSyntax)?;
             let (number, after) = rest.split_at(unit_at);
             let (unit, after) = after.split_at(after.find(in_number).unwrap_or(after.len()));
             total = total.saturating_add(nanos(number, unit).ok_or(TimeError::DurationSyntax)?);
