@@ -13,11 +13,12 @@ use futures_util::FutureExt;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
 use outrigger_server::Host;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -215,7 +216,7 @@ impl Subjects {
             let schema = match parsed.await {
                 Err(fault @ SchemaError::Store(_)) => return Err(fault),
                 // Another release may have accepted it. The topic has a schema all the same.
-                parsed => parsed.map_err(|error| error.to_string()),
+                parsed => parsed,
             };
             Ok(Subject::new(name, &all, Some(schema))?)
         };
@@ -228,7 +229,7 @@ impl Subjects {
     }
 
     fn cache(&self) -> MutexGuard<'_, SubjectCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }
 

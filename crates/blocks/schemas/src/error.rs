@@ -61,6 +61,12 @@ pub enum SchemaError {
     Store(StoreFault),
 }
 
+impl SchemaError {
+    pub(crate) fn invalid(cause: impl std::error::Error) -> Self {
+        Self::Invalid(cause.to_string())
+    }
+}
+
 impl<T: Into<StoreFault>> From<T> for SchemaError {
     fn from(fault: T) -> Self {
         Self::Store(fault.into())

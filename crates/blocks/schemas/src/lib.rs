@@ -45,7 +45,7 @@ pub use block::SchemasBlock;
 pub use checker::Checker;
 pub use compatibility::{Compatibility, UnknownCompatibility};
 pub use error::SchemaError;
-pub use formats::flatten_avro;
+pub use formats::{FlattenError, UnknownKind, flatten_avro};
 pub use registry::{NewSchema, Registered, Registry};
 pub use senders::{ReceivedTopics, read_by_receivers};
 pub use subject::{Mismatch, Subject};

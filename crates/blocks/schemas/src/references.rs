@@ -31,7 +31,7 @@ pub(crate) async fn parse(space: &Space, schema: &Schema) -> Result<Parsed, Sche
         return Err(SchemaError::Invalid(message));
     }
     let found = referenced(space, schema, |_| {}).await?;
-    Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::Invalid)
+    Parsed::parse(schema.kind(), &schema.text, &found).map_err(SchemaError::invalid)
 }
 
 /// Refuses a schema whose references, in another order, would give it a meaning that is incompatible in both directions.

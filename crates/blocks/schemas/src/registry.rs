@@ -145,7 +145,9 @@ impl Registry {
             return Err(SchemaError::Invalid("it is empty".to_owned()));
         }
         let mut new = NewSchema { text, ..new.clone() };
-        for reference in new.references.iter_mut().filter(|it| it.version == Reference::LATEST) {
+        for reference in
+            new.references.iter_mut().filter(|reference| reference.version == Reference::LATEST)
+        {
             reference.version = self.version(&reference.subject, "latest").await?.version;
         }
         let parsed = references::parse(&self.space, &new.stored()).await?;
@@ -173,7 +175,7 @@ impl Registry {
             return Ok(found);
         }
         let source = parsed.source();
-        let flat = (new.kind == Kind::Avro).then(|| flatten_avro(&new.text, &[]).ok()).flatten();
+        let flat = if new.kind == Kind::Avro { flatten_avro(&new.text, &[]).ok() } else { None };
         let references: BTreeSet<_> = new.references.iter().collect();
         for one in all.iter().rev().filter(|(_, version)| !version.is_deleted) {
             let other = self.schema(one.1.id).await?;
@@ -486,9 +488,9 @@ pub(crate) async fn read(
             let (_, number) = VERSIONS.decode_key(&entry.key)?;
             all.push((number, VERSIONS.decode(entry.value.bytes.clone())?));
         }
-        match page.entries.last().filter(|_| page.more) {
-            Some(last) => range = range.after(&last.key),
-            None => return Ok(all),
+        match page.entries.last() {
+            Some(last) if page.more => range = range.after(&last.key),
+            _ => return Ok(all),
         }
     }
 }

@@ -10,9 +10,10 @@ use crate::{
 };
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, Space, StoreFault};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 /// Most compiled subjects; beyond, they are dropped.
@@ -69,7 +70,7 @@ impl Senders {
             Err(other) => return Err(StoreFault::Unavailable(other.to_string())),
         };
         let key = (sender.to_owned(), topic.to_owned());
-        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut compiled = self.compiled.lock();
         if let Some(known) = compiled.get(&key).filter(|known| known.versions == versions) {
             return Ok(Some(Arc::clone(&known.subject)));
         }

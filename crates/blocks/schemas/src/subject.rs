@@ -1,7 +1,8 @@
 //! [`Subject`]: the parsed schemas of one topic, which check and upcast its payloads.
 
 use crate::{
-    formats::Parsed,
+    SchemaError,
+    formats::{InvalidValue, Parsed},
     registry::{current, lineage},
     tables::Version,
     upcast::Step,
@@ -19,7 +20,7 @@ pub struct Subject {
     /// The newest version.
     version: u32,
     /// Its schema, or why that cannot be read; `None` for the subject of another namespace, of which only the steps are known.
-    schema: Option<Result<Parsed, String>>,
+    schema: Option<Result<Parsed, SchemaError>>,
     /// The ids of the schemas of all its versions.
     ids: Vec<u32>,
     /// The newest version and those that lead to it, newest first, each with its upcast step.
@@ -33,7 +34,7 @@ impl Subject {
     pub(crate) fn new(
         name: String,
         all: &[(u32, Version)],
-        schema: Option<Result<Parsed, String>>,
+        schema: Option<Result<Parsed, SchemaError>>,
     ) -> Result<Self, StoreFault> {
         let mut steps = Vec::new();
         for (number, Version { upcast, .. }) in lineage(all) {
@@ -45,7 +46,7 @@ impl Subject {
         let version = steps.first().map_or(0, |(newest, _)| *newest);
         let ids = current(all).map(|(_, version)| version.id).collect();
         let registered =
-            lineage(all).map(|(number, it)| (*number, Wall(it.registered_ms))).collect();
+            lineage(all).map(|(number, version)| (*number, Wall(version.registered_ms))).collect();
         Ok(Self { name, version, schema, ids, steps, registered })
     }
 
@@ -69,15 +70,17 @@ impl Subject {
     pub fn check(&self, payload: &[u8], declared: Option<&str>) -> Result<Option<u32>, Mismatch> {
         if let Some((&[0, a, b, c, d], _)) = payload.split_first_chunk::<FRAME_BYTES>() {
             let id = u32::from_be_bytes([a, b, c, d]);
-            let unknown = || Mismatch::Id { subject: self.name.clone(), id };
-            return self.ids.contains(&id).then_some(None).ok_or_else(unknown);
+            if !self.ids.contains(&id) {
+                return Err(Mismatch::Id { subject: self.name.clone(), id });
+            }
+            return Ok(None);
         }
         let version = declared.map_or(Some(self.version), |text| text.parse().ok());
         let version = version.filter(|version| self.steps.iter().any(|(one, _)| one == version));
         let version =
             version.ok_or_else(|| self.mismatch("it declares an unknown version".to_owned()))?;
         if self.upcast(payload, version)?.is_none() {
-            self.validate(payload).map_err(|why| self.mismatch(why))?;
+            self.validate(payload).map_err(|why| self.mismatch(why.to_string()))?;
         }
         Ok(Some(version))
     }
@@ -91,7 +94,7 @@ impl Subject {
         earlier
             .chain(later)
             .map(|(version, _)| *version)
-            .find(|it| self.check(payload, Some(&it.to_string())).is_ok())
+            .find(|version| self.check(payload, Some(&version.to_string())).is_ok())
     }
 
     /// Whether `payload` matches the newest version in Avro's JSON encoding, where a union names its branch:
@@ -121,16 +124,27 @@ impl Subject {
         Ok(result)
     }
 
-    fn validate(&self, payload: &[u8]) -> Result<(), String> {
+    fn validate(&self, payload: &[u8]) -> Result<(), InvalidPayload> {
         let Some(schema) = &self.schema else { return Ok(()) };
-        let schema = schema.as_ref().map_err(|why| format!("it cannot be checked, since {why}"))?;
-        let value = serde_json::from_slice(payload);
-        schema.check(&value.map_err(|error| format!("it is not JSON: {error}"))?)
+        let schema = schema.as_ref().map_err(|cause| InvalidPayload::NoSchema(cause.clone()))?;
+        let value = serde_json::from_slice(payload)?;
+        Ok(schema.check(&value)?)
     }
 
     fn mismatch(&self, why: String) -> Mismatch {
         Mismatch::Payload { subject: self.name.clone(), version: self.version, why }
     }
+}
+
+/// Why a payload does not pass for one of the newest version.
+#[derive(Debug, thiserror::Error)]
+enum InvalidPayload {
+    #[error("it cannot be checked, since {0}")]
+    NoSchema(SchemaError),
+    #[error("it is not JSON: {0}")]
+    NotJson(#[from] serde_json::Error),
+    #[error(transparent)]
+    Value(#[from] InvalidValue),
 }
 
 /// The name of the subject that has the schemas of `topic`.

@@ -3,7 +3,7 @@
 //! A step is a CEL expression over `data`. Its value is applied to the payload as a JSON Merge Patch (RFC 7396).
 
 use crate::SchemaError;
-use outrigger_conditions::{Condition, Subject};
+use outrigger_conditions::{Condition, EvaluationError, Subject};
 use outrigger_resources::json::Json;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -12,6 +12,21 @@ use std::collections::BTreeMap;
 pub(crate) const STEPS_MAX: usize = 100;
 /// Longest reason of a failure, in bytes: it may quote the payload.
 const REASON_BYTES_MAX: usize = 300;
+
+/// Why a step cannot convert a payload.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StepError {
+    #[error(transparent)]
+    NotJson(#[from] serde_json::Error),
+    #[error("{}", shortened(.0))]
+    Expression(#[from] EvaluationError),
+}
+
+fn shortened(error: &EvaluationError) -> String {
+    let mut reason = error.to_string();
+    reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+    reason
+}
 
 #[derive(Debug)]
 pub(crate) struct Step(Condition);
@@ -23,8 +38,8 @@ impl Step {
     }
 
     /// Applies the step. Input and output are text, so that the parser's nesting limit holds along a chain of steps.
-    pub(crate) fn apply(&self, payload: &[u8]) -> Result<Vec<u8>, String> {
-        let mut data: Json = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
+    pub(crate) fn apply(&self, payload: &[u8]) -> Result<Vec<u8>, StepError> {
+        let mut data: Json = serde_json::from_slice(payload)?;
         let mut originals = Originals::new();
         let rounded = data.to_value(&mut |digits| {
             let number: Value = serde_json::from_str(digits.get()).unwrap_or_default();
@@ -33,9 +48,7 @@ impl Step {
             known.take_if(|known| Some(&*known) != original.as_ref());
             number
         });
-        let patch = self.0.value(&Subject::new(&rounded));
-        let patch =
-            patch.map_err(|why| why[..why.floor_char_boundary(REASON_BYTES_MAX)].to_owned())?;
+        let patch = self.0.value(&Subject::new(&rounded))?;
         let mut patch = Json::from(patch);
         restore(&mut patch, &originals);
         merge(&mut data, patch);

@@ -1,10 +1,25 @@
 //! Reads the body of a request that carries a schema.
 
 use super::messages::SchemaBody;
-use crate::{Kind, NewSchema, Reference, SchemaError};
+use crate::{Kind, NewSchema, Reference, SchemaError, UnknownKind};
 use outrigger_resources::spellings;
 use outrigger_server::{errors::Fault, http::json::parse};
 use serde_json::Value;
+
+/// What is wrong with a request, apart from the schema in it.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidRequest {
+    #[error("rules are not supported: leave the rule set out")]
+    Rules,
+    #[error("\"schema\" must be a string that holds the schema's text")]
+    SchemaIsNoString,
+    #[error("the request has no member \"schema\" with the schema's text")]
+    NoSchema,
+    #[error("\"references\" is a list of objects with name, subject and version")]
+    References,
+    #[error(transparent)]
+    Kind(#[from] UnknownKind),
+}
 
 /// The schema in `body`. The outer error is for a body that cannot be read, the inner one for what it says.
 pub(super) fn new_schema(body: &[u8]) -> Result<Result<NewSchema, SchemaError>, Fault> {
@@ -19,28 +34,28 @@ pub(super) fn new_schema(body: &[u8]) -> Result<Result<NewSchema, SchemaError>, 
             kind.name()
         ))));
     }
-    Ok(read(asked?).map_err(SchemaError::Invalid))
+    Ok(read(asked?).map_err(SchemaError::invalid))
 }
 
 /// Fails for a rule set that has a rule: a client would rely on it, for example to encrypt a field.
-pub(super) fn refuse_rules(set: Option<&Value>) -> Result<(), String> {
+pub(super) fn refuse_rules(set: Option<&Value>) -> Result<(), InvalidRequest> {
     let is_empty = |rules: &Value| rules.is_null() || rules.as_array().is_some_and(Vec::is_empty);
     match set {
         None | Some(Value::Null) => Ok(()),
         Some(Value::Object(kinds)) if kinds.values().all(is_empty) => Ok(()),
-        Some(_) => Err("rules are not supported: leave the rule set out".to_owned()),
+        Some(_) => Err(InvalidRequest::Rules),
     }
 }
 
-fn read(asked: SchemaBody<'_>) -> Result<NewSchema, String> {
+fn read(asked: SchemaBody<'_>) -> Result<NewSchema, InvalidRequest> {
     refuse_rules(asked.rules.as_ref())?;
     let text = match asked.text {
         Some(Value::String(text)) => text,
         Some(_) => {
-            return Err("\"schema\" must be a string that holds the schema's text".to_owned());
+            return Err(InvalidRequest::SchemaIsNoString);
         }
         None => {
-            return Err("the request has no member \"schema\" with the schema's text".to_owned());
+            return Err(InvalidRequest::NoSchema);
         }
     };
     let kind = asked.kind.as_deref().map_or(Ok(Kind::Avro), Kind::named)?;
@@ -56,7 +71,6 @@ fn read(asked: SchemaBody<'_>) -> Result<NewSchema, String> {
         Some(list) => list.as_array().and_then(|list| list.iter().map(reference).collect()),
         None => Some(Vec::new()),
     };
-    let references =
-        references.ok_or("\"references\" is a list of objects with name, subject and version")?;
+    let references = references.ok_or(InvalidRequest::References)?;
     Ok(NewSchema { kind, text, references, upcast: asked.upcast })
 }

@@ -228,7 +228,7 @@ impl FileArgs {
         if let Some(subject) = self.subject.clone().or(of_topic) {
             return Ok(subject);
         }
-        let stem = Path::new(&self.file).file_stem().filter(|_| self.file != "-");
+        let stem = if self.file == "-" { None } else { Path::new(&self.file).file_stem() };
         let stem = stem.and_then(|stem| stem.to_str());
         let stem = stem.ok_or_else(|| self.unclear("topic").help("name it with --topic"))?;
         let stem = stem.strip_suffix(".schema").unwrap_or(stem);
@@ -244,7 +244,7 @@ impl FileArgs {
         let mut references = Vec::new();
         for given in &self.references {
             let (name, place) = given.split_once('=').unwrap_or((given, given));
-            let pinned = place.rsplit_once('@').filter(|_| given.contains('='));
+            let pinned = if given.contains('=') { place.rsplit_once('@') } else { None };
             let (subject, version) = pinned.unwrap_or((place, "latest"));
             let version = find(client, subject, version).await?.version;
             let name = name.to_owned();

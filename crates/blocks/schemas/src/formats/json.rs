@@ -1,6 +1,6 @@
 //! JSON Schema: parsing, compatibility and validation, with the `jsonschema` crate.
 
-use super::{Referenced, json_of};
+use super::{Incompatibility, InvalidSchema, InvalidValue, Referenced, json_of};
 use jsonschema::{
     Retrieve, Uri, Validator,
     canonical::{self, CanonicalSchema, Containment},
@@ -9,20 +9,24 @@ use jsonschema::{
 use serde_json::Value;
 use std::{collections::BTreeSet, error::Error};
 
+/// The longest schema that a message quotes.
+const DIFFERENCE_BYTES_MAX: usize = 500;
+
 pub(crate) struct Json {
     validator: Validator,
     /// The schema as a set of values, if the library can canonicalize it.
-    values: Result<CanonicalSchema, String>,
+    values: Result<CanonicalSchema, Incompatibility>,
 }
 
 impl Json {
-    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, InvalidSchema> {
         let schema = with_draft(json_of(text)?);
         let others = referenced.iter().map(|(name, text)| {
-            let schema = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            let schema = serde_json::from_str(text)
+                .map_err(|error| InvalidSchema::Library(error.to_string()))?;
             Ok((name.clone(), schema))
         });
-        let others = ReferencedSchemas(others.collect::<Result<_, String>>()?);
+        let others = ReferencedSchemas(others.collect::<Result<_, InvalidSchema>>()?);
         let validator = jsonschema::options().with_retriever(others.clone()).build(&schema);
         let canonicalize = |schema: &Value| {
             canonical::options().with_retriever(others.clone()).canonicalize(schema)
@@ -34,32 +38,29 @@ impl Json {
             values = values.and_then(|values| canonicalize(&values.to_json_schema()));
         }
         Ok(Self {
-            validator: validator.map_err(|error| error.to_string())?,
-            values: values.map_err(|error| error.to_string()),
+            validator: validator.map_err(|error| InvalidSchema::Library(error.to_string()))?,
+            values: values.map_err(|error| Incompatibility::Library(error.to_string())),
         })
     }
 
-    pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
-        let this = self.values.as_ref()?;
-        let written = written.values.as_ref()?;
-        let mut verdict = this.covers(written).map_err(|error| error.to_string())?;
+    pub(super) fn reads(&self, written: &Self) -> Result<(), Incompatibility> {
+        let this = self.values.as_ref().map_err(Clone::clone)?;
+        let written = written.values.as_ref().map_err(Clone::clone)?;
+        let mut verdict =
+            this.covers(written).map_err(|error| Incompatibility::Library(error.to_string()))?;
         if matches!(verdict, Containment::Unknown(_)) && covers_by_member(this, written) {
             verdict = Containment::Yes;
         }
         match verdict {
             Containment::Yes => Ok(()),
             Containment::No => Err(refused(this, written)),
-            Containment::Unknown(_) => {
-                Err("the schemas are too complex to check for compatibility".to_owned())
-            }
+            Containment::Unknown(_) => Err(Incompatibility::TooComplex),
         }
     }
 
-    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
+    pub(super) fn check(&self, value: &Value) -> Result<(), InvalidValue> {
         self.validator.validate(value).map_err(|error| {
-            let place = error.instance_path().to_string();
-            let place = if place.is_empty() { String::new() } else { format!(" at {place}") };
-            format!("{}{place}", error.masked())
+            InvalidValue::Library(error.masked().to_string()).at(error.instance_path().to_string())
         })
     }
 }
@@ -67,7 +68,7 @@ impl Json {
 /// A schema that names no draft is read as 2020-12. One that is valid only in draft 7, as Confluent's registry reads it, gets that.
 fn with_draft(mut schema: Value) -> Value {
     let is_older = !draft202012::meta::is_valid(&schema) && draft7::meta::is_valid(&schema);
-    if let Some(members) = schema.as_object_mut().filter(|_| is_older) {
+    if is_older && let Some(members) = schema.as_object_mut() {
         members.entry("$schema").or_insert("http://json-schema.org/draft-07/schema#".into());
     }
     schema
@@ -79,32 +80,35 @@ fn covers_by_member(reader: &CanonicalSchema, written: &CanonicalSchema) -> bool
     let mut reader = reader.to_json_schema();
     let mut written = written.to_json_schema();
     name_same_members(&mut reader, &mut written);
-    let [reader, written] = [reader, written].map(|it| canonical::options().canonicalize(&it).ok());
+    let [reader, written] =
+        [reader, written].map(|schema| canonical::options().canonicalize(&schema).ok());
     reader
         .zip(written)
-        .is_some_and(|(it, written)| matches!(it.covers(&written), Ok(Containment::Yes)))
+        .is_some_and(|(reader, written)| matches!(reader.covers(&written), Ok(Containment::Yes)))
 }
 
 /// Gives each schema the members that only the other names, with its own `additionalProperties`. That changes the values of neither.
 fn name_same_members(one: &mut Value, other: &mut Value) {
-    let names = |it: &Value| {
-        it["properties"]
+    let names = |schema: &Value| {
+        schema["properties"]
             .as_object()
             .into_iter()
             .flatten()
-            .map(|it| it.0.clone())
+            .map(|(name, _)| name.clone())
             .collect::<Vec<_>>()
     };
     for name in [names(one), names(other)].concat().into_iter().collect::<BTreeSet<_>>() {
         for schema in [&mut *one, &mut *other] {
             let is_plain = schema.get("patternProperties").is_none();
-            if let Some(rest) = schema.get("additionalProperties").filter(|_| is_plain).cloned()
+            if is_plain
+                && let Some(rest) = schema.get("additionalProperties").cloned()
                 && schema["properties"].get(&name).is_none()
             {
                 schema["properties"][&name] = rest;
             }
         }
-        let members = [&mut *one, &mut *other].map(|it| it.get_mut("properties")?.get_mut(&name));
+        let members =
+            [&mut *one, &mut *other].map(|schema| schema.get_mut("properties")?.get_mut(&name));
         if let [Some(one), Some(other)] = members {
             name_same_members(one, other);
         }
@@ -112,13 +116,13 @@ fn name_same_members(one: &mut Value, other: &mut Value) {
 }
 
 /// Describes the values that `written` allows and `reader` refuses.
-fn refused(reader: &CanonicalSchema, written: &CanonicalSchema) -> String {
+fn refused(reader: &CanonicalSchema, written: &CanonicalSchema) -> Incompatibility {
     let difference = written.subtract(reader).map(|left| left.to_json_schema().to_string());
     match difference {
-        Ok(difference) if difference.len() <= 500 => {
-            format!("it refuses what {difference} describes")
+        Ok(difference) if difference.len() <= DIFFERENCE_BYTES_MAX => {
+            Incompatibility::Refuses(difference)
         }
-        _ => "it refuses some of the values that the other allows".to_owned(),
+        _ => Incompatibility::RefusesSome,
     }
 }
 

@@ -1,10 +1,12 @@
 //! One type for a parsed schema of any format: Avro, JSON Schema or Protobuf.
 
 mod avro;
+mod errors;
 mod json;
 mod protobuf;
 
-pub use avro::flatten_avro;
+pub use avro::{FlattenError, flatten_avro};
+pub(crate) use errors::{Incompatibility, InvalidSchema, InvalidValue};
 
 use crate::tables::Kind;
 use outrigger_resources::json::Json;
@@ -23,19 +25,19 @@ pub(crate) enum Parsed {
 
 impl Parsed {
     /// Parses a schema; the error says why it is invalid.
-    pub(crate) fn parse(kind: Kind, text: &str, referenced: &Referenced) -> Result<Self, String> {
+    pub(crate) fn parse(
+        kind: Kind,
+        text: &str,
+        referenced: &Referenced,
+    ) -> Result<Self, InvalidSchema> {
         let parsed = match kind {
             Kind::Avro => avro::Avro::parse(text, referenced).map(Self::Avro),
             Kind::Json => json::Json::parse(text, referenced).map(Self::Json),
             Kind::Protobuf => protobuf::Protobuf::parse(text, referenced).map(Self::Protobuf),
         };
-        parsed.map_err(|why| match Kind::of(text).filter(|apparent| *apparent != kind) {
-            Some(apparent) => {
-                let kind = kind.name();
-                let apparent = apparent.name();
-                format!("it was read as {kind}, but looks like the schemaType {apparent} ({why})")
-            }
-            None => why,
+        parsed.map_err(|cause| match Kind::of(text).filter(|apparent| *apparent != kind) {
+            Some(apparent) => InvalidSchema::OtherKind { kind, apparent, cause: Box::new(cause) },
+            None => cause,
         })
     }
 
@@ -50,17 +52,17 @@ impl Parsed {
     }
 
     /// Whether a reader with this schema can read all data written with `written`, or why not.
-    pub(crate) fn reads(&self, written: &Self) -> Result<(), String> {
+    pub(crate) fn reads(&self, written: &Self) -> Result<(), Incompatibility> {
         match (self, written) {
             (Self::Avro(this), Self::Avro(written)) => this.reads(written),
             (Self::Json(this), Self::Json(written)) => this.reads(written),
             (Self::Protobuf(this), Self::Protobuf(written)) => this.reads(written),
-            _ => Err("they are in different languages".to_owned()),
+            _ => Err(Incompatibility::OtherKind),
         }
     }
 
     /// Validates `value`; the error says what does not match.
-    pub(crate) fn check(&self, value: &Value) -> Result<(), String> {
+    pub(crate) fn check(&self, value: &Value) -> Result<(), InvalidValue> {
         match self {
             Self::Avro(this) => this.check(value),
             Self::Json(this) => this.check(value),
@@ -73,6 +75,11 @@ impl Parsed {
         matches!(self, Self::Avro(this) if this.check_wrapped(value).is_ok())
     }
 }
+
+/// A text that names no language of schemas.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a schema type: use one of AVRO, JSON and PROTOBUF")]
+pub struct UnknownKind(String);
 
 impl Kind {
     /// Its name as a `schemaType`.
@@ -88,12 +95,11 @@ impl Kind {
     /// The language with this name, in any case.
     ///
     /// # Errors
-    /// Lists the names.
-    pub fn named(name: &str) -> Result<Self, String> {
+    /// If there is none.
+    pub fn named(name: &str) -> Result<Self, UnknownKind> {
         let mut all = [Self::Avro, Self::Json, Self::Protobuf].into_iter();
-        all.find(|kind| kind.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
-            format!("{name:?} is not a schema type: use one of AVRO, JSON and PROTOBUF")
-        })
+        all.find(|kind| kind.name().eq_ignore_ascii_case(name))
+            .ok_or_else(|| UnknownKind(name.to_owned()))
     }
 
     /// The language that `text` appears to be in; `None` if it could be in several, as `{"type": "string"}`, or in none.
@@ -131,8 +137,8 @@ pub(crate) fn is_descriptor(text: &str) -> bool {
     protobuf::descriptor(text).is_some()
 }
 
-fn json_of(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))
+fn json_of(text: &str) -> Result<Value, InvalidSchema> {
+    serde_json::from_str(text).map_err(|error| InvalidSchema::NotJson(error.to_string()))
 }
 
 /// The normalized text by which equal schemas are recognised: JSON without whitespace, other text trimmed.

@@ -5,7 +5,7 @@ use crate::formats::Parsed;
 use serde_json::{Value, json};
 
 fn parse(schema: &Value) -> Result<Parsed, String> {
-    Parsed::parse(Kind::Avro, &schema.to_string(), &[])
+    Parsed::parse(Kind::Avro, &schema.to_string(), &[]).map_err(|error| error.to_string())
 }
 
 fn record(name: &str, kinds: &[Value]) -> Value {
@@ -57,7 +57,7 @@ fn a_reader_must_read_all_that_was_written() {
         let [old, new] = [old, new].map(|kind| record("shop.Order", &[kind]));
         let verdict = parse(&new).unwrap().reads(&parse(&old).unwrap());
         assert_eq!(verdict.is_ok(), reads, "{old} to {new}: {verdict:?}");
-        assert!(verdict.err().is_none_or(|why| why.starts_with("Order.f0: ")));
+        assert!(verdict.err().is_none_or(|why| why.to_string().starts_with("Order.f0: ")));
     }
 }
 
@@ -150,7 +150,7 @@ async fn deep_schemas_and_payloads_take_bounded_time_and_stack() {
     let link =
         |n: usize| record(&format!("T{n}"), &[json!(["null", format!("T{}", (n + 1) % 2_000)])]);
     let chain = parse(&(0..2_000).map(link).collect()).unwrap();
-    assert!(chain.reads(&chain).unwrap_err().contains("too complex"));
+    assert!(chain.reads(&chain).unwrap_err().to_string().contains("too complex"));
 
     let branch = |name, last| record(name, &[json!(["null", "A", "B"]), json!(last)]);
     let registry = registry();

@@ -179,7 +179,9 @@ fn the_package_must_stay() {
     };
     assert_eq!(file("package a;").reads(&file("package a;")), Ok(()));
     for other in ["package b;", ""] {
-        assert!(file(other).reads(&file("package a;")).unwrap_err().contains("package"));
+        assert!(
+            file(other).reads(&file("package a;")).unwrap_err().to_string().contains("package")
+        );
     }
 }
 
@@ -225,5 +227,5 @@ fn proto2_has_required_fields_closed_enums_and_extensions() {
         assert!(file("int32").check(&event).is_err(), "{event}");
     }
     assert_eq!(file("int64").reads(&file("int32")), Ok(()));
-    assert!(file("string").reads(&file("int32")).unwrap_err().contains("extension x"));
+    assert!(file("string").reads(&file("int32")).unwrap_err().to_string().contains("extension x"));
 }

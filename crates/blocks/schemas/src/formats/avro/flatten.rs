@@ -1,7 +1,7 @@
 //! One spelling for all the ways to write an Avro schema. It is not validated.
 
 use super::{parse::full_name, split};
-use crate::formats::json_of;
+
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +9,29 @@ use std::collections::{BTreeMap, BTreeSet};
 const DEPTH_MAX: usize = 128;
 const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
 
+/// Why an Avro schema cannot be flattened.
+#[derive(Debug, thiserror::Error)]
+pub enum FlattenError {
+    /// The schema or one of its references is not JSON.
+    #[error("it is not JSON: {0}")]
+    NotJson(#[from] serde_json::Error),
+    /// It has too many types within each other.
+    #[error("its types are nested too deeply")]
+    TooDeep,
+}
+
 /// The schema `text` with the types that it takes from `references`. Each named type is defined where it is used first, and has its
 /// full name everywhere; a type without attributes is its name. Attributes with their default
 /// value are left out; others, and unknown names, stay.
 ///
 /// # Errors
 /// If a text is not JSON, or the types are nested too deeply.
-pub fn flatten_avro(text: &str, references: &[String]) -> Result<Value, String> {
-    let own = json_of(text)?;
-    let others = references.iter().map(|text| json_of(text)).collect::<Result<Vec<_>, _>>()?;
+pub fn flatten_avro(text: &str, references: &[String]) -> Result<Value, FlattenError> {
+    let own: Value = serde_json::from_str(text)?;
+    let others = references
+        .iter()
+        .map(|text| serde_json::from_str(text))
+        .collect::<Result<Vec<Value>, _>>()?;
     let mut types = Types::default();
     [&own].into_iter().chain(&others).for_each(|schema| types.declare(schema, ""));
     types.flatten(&own, "", 0)
@@ -32,33 +46,40 @@ struct Types<'a> {
 
 /// The full name of the type that `schema` defines within `namespace`, if it defines one.
 fn defined_name(schema: &Value, namespace: &str) -> Option<String> {
-    let name =
-        schema["name"].as_str().filter(|_| NAMED.iter().any(|kind| schema["type"] == *kind))?;
+    if !NAMED.iter().any(|kind| schema["type"] == *kind) {
+        return None;
+    }
+    let name = schema["name"].as_str()?;
     Some(full_name(name, schema["namespace"].as_str().unwrap_or(namespace)))
 }
 
 impl<'a> Types<'a> {
     fn declare(&mut self, schema: &'a Value, namespace: &str) {
         let Value::Object(members) = schema else {
-            return schema
-                .as_array()
-                .into_iter()
-                .flatten()
-                .for_each(|one| self.declare(one, namespace));
+            for branch in schema.as_array().into_iter().flatten() {
+                self.declare(branch, namespace);
+            }
+            return;
         };
         let Some(name) = defined_name(schema, namespace) else {
-            return ["type", "items", "values"]
-                .iter()
-                .for_each(|it| self.declare(&schema[it], namespace));
+            for member in ["type", "items", "values"] {
+                self.declare(&schema[member], namespace);
+            }
+            return;
         };
         self.definitions.entry(name.clone()).or_insert(members);
         let fields = schema["fields"].as_array().into_iter().flatten();
         fields.for_each(|field| self.declare(&field["type"], split(&name).0));
     }
 
-    fn flatten(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<Value, String> {
+    fn flatten(
+        &mut self,
+        schema: &Value,
+        namespace: &str,
+        depth: usize,
+    ) -> Result<Value, FlattenError> {
         if depth > DEPTH_MAX {
-            return Err("its types are nested too deeply".to_owned());
+            return Err(FlattenError::TooDeep);
         }
         if let Some(name) = defined_name(schema, namespace) {
             return self.named(name, depth);
@@ -95,12 +116,14 @@ impl<'a> Types<'a> {
     }
 
     /// The definition of a type the first time, and then its name.
-    fn named(&mut self, name: String, depth: usize) -> Result<Value, String> {
-        let Some(definition) =
-            self.definitions.get(&name).copied().filter(|_| self.written.insert(name.clone()))
-        else {
+    fn named(&mut self, name: String, depth: usize) -> Result<Value, FlattenError> {
+        let Some(definition) = self.definitions.get(&name).copied() else {
             return Ok(name.into());
         };
+        let is_first_use = self.written.insert(name.clone());
+        if !is_first_use {
+            return Ok(name.into());
+        }
         let mut definition = definition.clone();
         definition.remove("namespace");
         let fields =

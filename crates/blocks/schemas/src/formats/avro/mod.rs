@@ -8,11 +8,12 @@ mod parse;
 mod resolve;
 mod validate;
 
-pub use flatten::flatten_avro;
+pub use flatten::{FlattenError, flatten_avro};
 
-use super::Referenced;
+use super::{Incompatibility, InvalidSchema, InvalidValue, Referenced};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use validate::Unions;
 
 #[derive(Debug)]
 pub(crate) struct Avro {
@@ -73,22 +74,22 @@ struct Field {
 }
 
 impl Avro {
-    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, InvalidSchema> {
         let schema = parse::schema(text, referenced)?;
         validate::defaults(&schema)?;
         Ok(schema)
     }
 
-    pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
+    pub(super) fn reads(&self, written: &Self) -> Result<(), Incompatibility> {
         resolve::reads(self, written)
     }
 
-    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
-        validate::payload(self, value, false)
+    pub(super) fn check(&self, value: &Value) -> Result<(), InvalidValue> {
+        validate::payload(self, value, Unions::Bare)
     }
 
-    pub(super) fn check_wrapped(&self, value: &Value) -> Result<(), String> {
-        validate::payload(self, value, true)
+    pub(super) fn check_wrapped(&self, value: &Value) -> Result<(), InvalidValue> {
+        validate::payload(self, value, Unions::Wrapped)
     }
 }
 

@@ -1,14 +1,17 @@
 //! Reads an Avro schema and those that it refers to: first finds all definitions of named types, then builds the types.
 
 use super::{Avro, Decimal, Field, Named, Shape, TimeUnit, Type, split};
-use crate::formats::{Referenced, json_of};
+use crate::formats::{InvalidSchema, Referenced, json_of};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, String> {
+pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, InvalidSchema> {
     let own = json_of(text)?;
     let others = referenced.iter().map(|(name, text)| {
-        Ok((name, json_of(text).map_err(|why| format!("the reference {name}: {why}"))?))
+        Ok((
+            name,
+            json_of(text).map_err(|cause| cause.within(format_args!("the reference {name}")))?,
+        ))
     });
     let others = others.collect::<Result<Vec<_>, String>>()?;
     let mut names = Names::default();
@@ -25,12 +28,12 @@ pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, String
     }
     let mut named: Vec<Named> = Vec::new();
     for (name, definition) in &names.definitions {
-        let one = names.named(name, definition).map_err(|why| format!("{name}: {why}"))?;
+        let one = names.named(name, definition).map_err(|cause| cause.within(name))?;
         // Two references may each contain a type that they share.
         match named.get(names.indexes[name]) {
             None => named.push(one),
             Some(first) if *first == one => {}
-            Some(_) => return Err(format!("{name} has two different definitions")),
+            Some(_) => return Err(InvalidSchema::TwoDefinitions(name.clone())),
         }
     }
     Ok(Avro { root: names.kind(&own, "")?, named })
@@ -50,7 +53,7 @@ struct Names<'a> {
 
 impl<'a> Names<'a> {
     /// Finds the definitions in `schema`, which stands within `namespace`.
-    fn declare(&mut self, schema: &'a Value, namespace: &str) -> Result<(), String> {
+    fn declare(&mut self, schema: &'a Value, namespace: &str) -> Result<(), InvalidSchema> {
         if let Value::Array(branches) = schema {
             return branches.iter().try_for_each(|branch| self.declare(branch, namespace));
         }
@@ -77,8 +80,9 @@ impl<'a> Names<'a> {
         }
     }
 
-    fn kind(&self, schema: &Value, namespace: &str) -> Result<Type, String> {
-        let inner = |member| Ok::<_, String>(Box::new(self.kind(get(schema, member)?, namespace)?));
+    fn kind(&self, schema: &Value, namespace: &str) -> Result<Type, InvalidSchema> {
+        let inner =
+            |member| Ok::<_, InvalidSchema>(Box::new(self.kind(get(schema, member)?, namespace)?));
         let name = match schema {
             Value::Array(branches) => return self.union(branches, namespace),
             Value::String(name) => name,
@@ -86,7 +90,7 @@ impl<'a> Names<'a> {
                 Value::String(name) => name,
                 nested => return self.kind(nested, namespace),
             },
-            other => return Err(format!("{other} is not a type: names of types are in quotes")),
+            other => return Err(InvalidSchema::NoType(other.to_string())),
         };
         Ok(match name.as_str() {
             "null" => Type::Null,
@@ -107,43 +111,48 @@ impl<'a> Names<'a> {
     }
 
     /// The type that `name` means within `namespace`. As in Apache's parser, it may also be one without a namespace.
-    fn find(&self, name: &str, namespace: &str) -> Result<Type, String> {
+    fn find(&self, name: &str, namespace: &str) -> Result<Type, InvalidSchema> {
         let full = full_name(name, namespace);
-        let found = self.indexes.get(&full).or_else(|| self.indexes.get(name));
-        found.map(|index| Type::Named(*index)).ok_or_else(|| {
-            format!("the type {full:?} is not one of Avro's, and neither the schema nor its references define it")
-        })
+        let index = self.indexes.get(&full).or_else(|| self.indexes.get(name));
+        index.map(|index| Type::Named(*index)).ok_or(InvalidSchema::UnknownType(full))
     }
 
-    fn union(&self, branches: &[Value], namespace: &str) -> Result<Type, String> {
+    fn union(&self, branches: &[Value], namespace: &str) -> Result<Type, InvalidSchema> {
         let mut kinds = Vec::new();
         let mut seen = BTreeSet::new();
         for branch in branches {
             let kind = self.kind(branch, namespace)?;
             let identity = match &kind {
-                Type::Union(_) => return Err("a union contains another union".to_owned()),
+                Type::Union(_) => return Err(InvalidSchema::NestedUnion),
                 Type::Named(index) => Ok(*index),
                 unnamed => Err(unnamed.name(&[])),
             };
             if !seen.insert(identity) {
                 let name = branch.get("name").or(branch.get("type")).unwrap_or(branch);
-                return Err(format!("a union has {name} twice"));
+                return Err(InvalidSchema::RepeatedBranch(name.to_string()));
             }
             kinds.push(kind);
         }
         Ok(Type::Union(kinds))
     }
 
-    fn named(&self, name: &str, schema: &Value) -> Result<Named, String> {
+    fn named(&self, name: &str, schema: &Value) -> Result<Named, InvalidSchema> {
         let namespace = split(name).0;
         let shape = match schema["type"].as_str() {
             Some("enum") => enumeration(schema)?,
             Some("fixed") => {
-                let size = get(schema, "size")?.as_u64().ok_or("\"size\" is not a whole number")?;
+                let size = get(schema, "size")?.as_u64().ok_or(InvalidSchema::MalformedMember {
+                    member: "size",
+                    expected: "a whole number",
+                })?;
                 Shape::Fixed { size, decimal: decimal(schema) }
             }
             _ => {
-                let fields = get(schema, "fields")?.as_array().ok_or("\"fields\" is not a list")?;
+                let fields =
+                    get(schema, "fields")?.as_array().ok_or(InvalidSchema::MalformedMember {
+                        member: "fields",
+                        expected: "a list",
+                    })?;
                 let fields = fields.iter().map(|field| self.field(field, namespace));
                 let fields = fields.collect::<Result<Vec<_>, _>>()?;
                 distinct(fields.iter().map(|field| field.name.as_str()))?;
@@ -155,24 +164,24 @@ impl<'a> Names<'a> {
         Ok(Named { name: name.to_owned(), aliases, shape })
     }
 
-    fn field(&self, field: &Value, namespace: &str) -> Result<Field, String> {
-        let name = field["name"].as_str().ok_or("a field has no \"name\"")?;
+    fn field(&self, field: &Value, namespace: &str) -> Result<Field, InvalidSchema> {
+        let name = field["name"].as_str().ok_or(InvalidSchema::UnnamedField)?;
         let kind = get(field, "type").and_then(|kind| self.kind(kind, namespace));
         Ok(Field {
             name: name.to_owned(),
             aliases: texts(field, "aliases")?.into_iter().map(str::to_owned).collect(),
-            kind: kind.map_err(|why| format!("the field {name}: {why}"))?,
+            kind: kind.map_err(|cause| cause.within(format_args!("the field {name}")))?,
             default: field.get("default").cloned(),
         })
     }
 }
 
-fn enumeration(schema: &Value) -> Result<Shape, String> {
+fn enumeration(schema: &Value) -> Result<Shape, InvalidSchema> {
     get(schema, "symbols")?;
     let symbols = distinct(texts(schema, "symbols")?.into_iter())?;
     let default = schema.get("default");
     if default.is_some_and(|default| default.as_str().is_none_or(|name| !symbols.contains(name))) {
-        return Err("its default is not one of its symbols".to_owned());
+        return Err(InvalidSchema::UnknownDefault);
     }
     Ok(Shape::Enum { symbols, has_default: default.is_some() })
 }
@@ -189,16 +198,19 @@ fn time_unit(schema: &Value) -> Option<TimeUnit> {
 
 /// A logical type that is not valid is ignored, as the specification demands.
 fn decimal(schema: &Value) -> Option<Decimal> {
-    let precision = schema["precision"].as_u64().filter(|_| schema["logicalType"] == "decimal")?;
+    if schema["logicalType"] != "decimal" {
+        return None;
+    }
+    let precision = schema["precision"].as_u64()?;
     let scale = schema.get("scale").map_or(Some(0), Value::as_u64)?;
     (precision > 0 && scale <= precision).then_some(Decimal { precision, scale })
 }
 
 /// The full name of the type that `schema` defines within `namespace`.
-fn defined_name(schema: &Value, namespace: &str) -> Result<String, String> {
+fn defined_name(schema: &Value, namespace: &str) -> Result<String, InvalidSchema> {
     let name = schema["name"].as_str().ok_or_else(|| {
         let kind = schema.get("type").unwrap_or(schema);
-        format!("a type {kind} is defined by an object with \"type\" and \"name\"")
+        InvalidSchema::UnnamedType(kind.to_string())
     })?;
     let name = full_name(name, schema["namespace"].as_str().unwrap_or(namespace));
     // Apache's parser did not check namespaces before 1.12, so registries hold some with hyphens.
@@ -216,35 +228,35 @@ pub(super) fn full_name(name: &str, namespace: &str) -> String {
 }
 
 /// Letters of any script are allowed, as in Apache's parser.
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), InvalidSchema> {
     let begins = name.starts_with(|first: char| first.is_alphabetic() || first == '_');
     if begins && name.chars().all(|one| one.is_alphanumeric() || one == '_') {
         return Ok(());
     }
-    Err(format!("{name:?} is not a name: it has letters, digits and _, and no digit first"))
+    Err(InvalidSchema::MalformedName(name.to_owned()))
 }
 
 /// Checks that the names are valid and differ.
-fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<BTreeSet<String>, String> {
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Result<BTreeSet<String>, InvalidSchema> {
     let mut all = BTreeSet::new();
     for name in names {
         check_name(name)?;
         if !all.insert(name.to_owned()) {
-            return Err(format!("it has {name} twice"));
+            return Err(InvalidSchema::RepeatedName(name.to_owned()));
         }
     }
     Ok(all)
 }
 
-fn get<'a>(schema: &'a Value, member: &str) -> Result<&'a Value, String> {
-    schema.get(member).ok_or_else(|| format!("{member:?} is missing"))
+fn get<'a>(schema: &'a Value, member: &'static str) -> Result<&'a Value, InvalidSchema> {
+    schema.get(member).ok_or(InvalidSchema::MissingMember(member))
 }
 
 /// A list of strings that may be absent.
-fn texts<'a>(schema: &'a Value, member: &str) -> Result<Vec<&'a str>, String> {
+fn texts<'a>(schema: &'a Value, member: &'static str) -> Result<Vec<&'a str>, InvalidSchema> {
     let texts = match &schema[member] {
         Value::Null => Some(Vec::new()),
         list => list.as_array().and_then(|list| list.iter().map(Value::as_str).collect()),
     };
-    texts.ok_or_else(|| format!("{member:?} is not a list of strings"))
+    texts.ok_or(InvalidSchema::MalformedMember { member, expected: "a list of strings" })
 }

@@ -4,6 +4,7 @@
 //! differs: that class ignores logical types, though another scale or unit turns every amount or time into a different one.
 
 use super::{Avro, Decimal, Field, Named, Shape, Type, split};
+use crate::formats::Incompatibility;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Deepest chain of types, which names can make much longer than the nesting of the text.
@@ -11,12 +12,12 @@ const DEPTH_MAX: usize = 256;
 /// Most comparisons of types, fields and symbols.
 const STEPS_MAX: usize = 2_000_000;
 
-pub(super) fn reads(reader: &Avro, writer: &Avro) -> Result<(), String> {
+pub(super) fn reads(reader: &Avro, writer: &Avro) -> Result<(), Incompatibility> {
     let mut resolution =
         Resolution { readers: &reader.named, writers: &writer.named, ..Resolution::default() };
     let verdict = resolution.kind(&reader.root, &writer.root, 0);
     if verdict.is_err() && resolution.steps > STEPS_MAX {
-        return Err("the schemas are too complex to check for compatibility".to_owned());
+        return Err(Incompatibility::TooComplex);
     }
     verdict
 }
@@ -29,24 +30,26 @@ struct Resolution<'a> {
     readers: &'a [Named],
     writers: &'a [Named],
     /// A pair counts as compatible from the start of its comparison, which ends recursion.
-    verdicts: BTreeMap<Pair, Result<(), String>>,
+    verdicts: BTreeMap<Pair, Result<(), Incompatibility>>,
     /// The pairs that count as compatible, in order. When one fails, those after it may have relied on it.
     assumed: Vec<Pair>,
     steps: usize,
 }
 
 impl Resolution<'_> {
-    fn kind(&mut self, reader: &Type, writer: &Type, depth: usize) -> Result<(), String> {
+    fn kind(&mut self, reader: &Type, writer: &Type, depth: usize) -> Result<(), Incompatibility> {
         use Type::{Array, Boolean, Bytes, Double, Float, Int, Long, Map, Null, Union};
         self.steps += if depth > DEPTH_MAX { STEPS_MAX } else { 1 };
         if self.steps > STEPS_MAX {
-            return Err(String::new());
+            return Err(Incompatibility::TooComplex);
         }
         let readers = self.readers;
         let writers = self.writers;
         let depth = depth + 1;
-        let mismatch =
-            || format!("{} cannot be read as {}", writer.name(writers), reader.describe(readers));
+        let mismatch = || Incompatibility::Type {
+            written: writer.name(writers).to_owned(),
+            read: reader.describe(readers),
+        };
         match (reader, writer) {
             (_, Union(branches)) => {
                 branches.iter().try_for_each(|branch| self.kind(reader, branch, depth))
@@ -68,7 +71,10 @@ impl Resolution<'_> {
                 let new = &readers[*reader];
                 let old = &writers[*writer];
                 if split(&new.name).1 != split(&old.name).1 && !new.aliases.contains(&old.name) {
-                    return Err(format!("{}, which has no such alias", mismatch()));
+                    return Err(Incompatibility::Name {
+                        written: old.name.clone(),
+                        read: new.name.clone(),
+                    });
                 }
                 self.pair((*reader, *writer), depth)
             }
@@ -77,7 +83,7 @@ impl Resolution<'_> {
             | (Long(Some(new)), Int(Some(old)) | Long(Some(old)))
                 if new != old =>
             {
-                Err(format!("a time in {old} cannot be read as one in {new}"))
+                Err(Incompatibility::TimeUnit { written: old, read: new })
             }
             (Null, Null)
             | (Boolean, Boolean)
@@ -90,7 +96,7 @@ impl Resolution<'_> {
         }
     }
 
-    fn pair(&mut self, pair: Pair, depth: usize) -> Result<(), String> {
+    fn pair(&mut self, pair: Pair, depth: usize) -> Result<(), Incompatibility> {
         if let Some(known) = self.verdicts.get(&pair) {
             return known.clone();
         }
@@ -107,7 +113,12 @@ impl Resolution<'_> {
         verdict
     }
 
-    fn named(&mut self, reader: &Named, writer: &Named, depth: usize) -> Result<(), String> {
+    fn named(
+        &mut self,
+        reader: &Named,
+        writer: &Named,
+        depth: usize,
+    ) -> Result<(), Incompatibility> {
         let name = &reader.name;
         match (&reader.shape, &writer.shape) {
             (Shape::Record(fields), Shape::Record(written)) => {
@@ -115,23 +126,34 @@ impl Resolution<'_> {
                 let written = written.iter().map(|field| (field.name.as_str(), field)).collect();
                 fields.iter().try_for_each(|field| {
                     let verdict = self.field(field, &written, depth);
-                    verdict.map_err(|why| format!("{}.{}: {why}", split(name).1, field.name))
+                    verdict.map_err(|cause| Incompatibility::InField {
+                        record: split(name).1.to_owned(),
+                        field: field.name.clone(),
+                        cause: Box::new(cause),
+                    })
                 })
             }
             (Shape::Enum { symbols, has_default }, Shape::Enum { symbols: written, .. }) => {
                 self.steps += written.len();
-                match written.difference(symbols).next().filter(|_| !has_default) {
-                    Some(symbol) => Err(format!("{name} lacks the symbol {symbol} and a default")),
-                    None => Ok(()),
+                match written.difference(symbols).next() {
+                    Some(symbol) if !has_default => Err(Incompatibility::MissingSymbol {
+                        name: name.clone(),
+                        symbol: symbol.clone(),
+                    }),
+                    _ => Ok(()),
                 }
             }
             (Shape::Fixed { size, decimal }, Shape::Fixed { size: written, decimal: was }) => {
                 if size != written {
-                    return Err(format!("{name} has {size} bytes, and was written with {written}"));
+                    return Err(Incompatibility::Size {
+                        name: name.clone(),
+                        written: *written,
+                        read: *size,
+                    });
                 }
                 decimals(*decimal, *was)
             }
-            _ => Err(format!("{name} is another kind of type than was written")),
+            _ => Err(Incompatibility::Shape(name.clone())),
         }
     }
 
@@ -140,25 +162,25 @@ impl Resolution<'_> {
         field: &Field,
         written: &BTreeMap<&str, &Field>,
         depth: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), Incompatibility> {
         let names: BTreeSet<&String> = field.aliases.iter().chain([&field.name]).collect();
         let mut found = names.into_iter().filter_map(|name| written.get(name.as_str()));
         match (found.next(), found.next()) {
             (Some(only), None) => self.kind(&field.kind, &only.kind, depth),
             (Some(one), Some(other)) => {
-                Err(format!("the field stands for both {} and {}", one.name, other.name))
+                Err(Incompatibility::AmbiguousField(one.name.clone(), other.name.clone()))
             }
             (None, _) if field.default.is_some() => Ok(()),
-            (None, _) => Err("the field was not written, and has no default".to_owned()),
+            (None, _) => Err(Incompatibility::NoDefault),
         }
     }
 }
 
-fn decimals(reader: Option<Decimal>, writer: Option<Decimal>) -> Result<(), String> {
+fn decimals(reader: Option<Decimal>, writer: Option<Decimal>) -> Result<(), Incompatibility> {
     match reader.zip(writer) {
         Some((new, old)) if new.scale != old.scale || new.precision < old.precision => {
-            let [new, old] = [new, old].map(|one| format!("({}, {})", one.precision, one.scale));
-            Err(format!("decimal{old} cannot be read as decimal{new}"))
+            let name = |Decimal { precision, scale }| format!("decimal({precision}, {scale})");
+            Err(Incompatibility::Type { written: name(old), read: name(new) })
         }
         _ => Ok(()),
     }
@@ -173,7 +195,7 @@ fn a_time_keeps_its_unit() {
     };
     let written = schema("timestamp-millis");
     let refusal = reads(&schema("timestamp-micros"), &written).unwrap_err();
-    assert_eq!(refusal, "a time in milliseconds cannot be read as one in microseconds");
+    assert_eq!(refusal.to_string(), "a time in milliseconds cannot be read as one in microseconds");
     for same in ["timestamp-millis", "local-timestamp-millis", "unknown"] {
         assert_eq!(reads(&schema(same), &written), Ok(()), "{same}");
     }

@@ -2,28 +2,39 @@
 //! request wrapped in an object that names its branch.
 
 use super::{Avro, Decimal, Named, Shape, Type};
+use crate::formats::{InvalidSchema, InvalidValue};
 use serde_json::Value;
 use std::{collections::BTreeMap, ptr};
 
 /// How JSON spells the floating-point values that it has no number for.
 const NOT_FINITE: [&str; 5] = ["NaN", "Infinity", "-Infinity", "INF", "-INF"];
 
-pub(super) fn payload(schema: &Avro, value: &Value, is_wrapped: bool) -> Result<(), String> {
-    let mut validation = Validation { is_wrapped, ..Validation::new(schema, false) };
-    validation.kind(&schema.root, value).map_err(|Refusal { why, place }| {
-        if place.is_empty() { why } else { format!("{why} at {place}") }
-    })
+/// How the value of a union is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unions {
+    Bare,
+    /// In an object that names its branch.
+    Wrapped,
 }
 
-pub(super) fn defaults(schema: &Avro) -> Result<(), String> {
-    let mut validation = Validation::new(schema, true);
+pub(super) fn payload(schema: &Avro, value: &Value, unions: Unions) -> Result<(), InvalidValue> {
+    let mut validation = Validation { unions, ..Validation::new(schema) };
+    validation.kind(&schema.root, value).map_err(|Refusal { why, place }| why.at(place))
+}
+
+pub(super) fn defaults(schema: &Avro) -> Result<(), InvalidSchema> {
+    let mut validation = Validation { is_default: true, ..Validation::new(schema) };
     for Named { name, shape, .. } in &schema.named {
         let Shape::Record(fields) = shape else { continue };
         for field in fields {
             if let Some(default) = &field.default
                 && let Err(Refusal { why, .. }) = validation.kind(&field.kind, default)
             {
-                return Err(format!("{name}: the default of the field {}: {why}", field.name));
+                return Err(InvalidSchema::Default {
+                    record: name.clone(),
+                    field: field.name.clone(),
+                    cause: why,
+                });
             }
         }
     }
@@ -33,13 +44,13 @@ pub(super) fn defaults(schema: &Avro) -> Result<(), String> {
 /// Quotes no value, since payloads may be confidential.
 #[derive(Clone)]
 struct Refusal {
-    why: String,
+    why: InvalidValue,
     /// A JSON pointer.
     place: String,
 }
 
 impl Refusal {
-    fn new(why: String) -> Self {
+    fn new(why: InvalidValue) -> Self {
         Self { why, place: String::new() }
     }
 
@@ -52,20 +63,25 @@ struct Validation<'a> {
     named: &'a [Named],
     /// Defaults are placeholders such as `""`: as in Apache's parser, any string will do for a UUID or a `fixed`.
     is_default: bool,
-    is_wrapped: bool,
+    unions: Unions,
     /// The verdicts of unions that had to try several branches. Nested ones would take exponential time otherwise.
     tried: BTreeMap<(*const Type, *const Value), Result<(), Refusal>>,
 }
 
 impl<'a> Validation<'a> {
-    fn new(schema: &'a Avro, is_default: bool) -> Self {
-        Self { named: &schema.named, is_default, is_wrapped: false, tried: BTreeMap::new() }
+    fn new(schema: &'a Avro) -> Self {
+        Self {
+            named: &schema.named,
+            is_default: false,
+            unions: Unions::Bare,
+            tried: BTreeMap::new(),
+        }
     }
 
     fn kind(&mut self, kind: &Type, value: &Value) -> Result<(), Refusal> {
         let named = self.named;
         match (kind, value) {
-            (Type::Union(branches), _) if self.is_wrapped && !value.is_null() => {
+            (Type::Union(branches), _) if self.unions == Unions::Wrapped && !value.is_null() => {
                 let only = value.as_object().filter(|members| members.len() == 1);
                 let inner = |branch| {
                     let name = Type::name(branch, named);
@@ -104,7 +120,7 @@ impl<'a> Validation<'a> {
                             .kind(&field.kind, one)
                             .map_err(|refusal| refusal.within(&field.name)),
                         None if field.default.is_some() => Ok(()),
-                        None => Err(Refusal::new(format!("the field {} is missing", field.name))),
+                        None => Err(Refusal::new(InvalidValue::MissingField(field.name.clone()))),
                     });
                 }
             }
@@ -115,7 +131,7 @@ impl<'a> Validation<'a> {
             Type::String { is_uuid: true } => "uuid".to_owned(),
             _ => kind.describe(named),
         };
-        Err(Refusal::new(format!("the value is not of type {wanted}")))
+        Err(Refusal::new(InvalidValue::Type(wanted)))
     }
 
     /// Whether one of the `branches` of `union` allows `value`; else the refusal that got furthest.
@@ -136,7 +152,7 @@ impl<'a> Validation<'a> {
                 (refused, _) => verdict = Some(refused),
             }
         }
-        let verdict = verdict.unwrap_or_else(|| Err(Refusal::new("no branch fits".to_owned())));
+        let verdict = verdict.unwrap_or_else(|| Err(Refusal::new(InvalidValue::NoBranch)));
         self.tried.insert(key, verdict.clone());
         verdict
     }
@@ -205,7 +221,8 @@ fn fits_decimal(Decimal { precision, scale }: Decimal, amount: &Value) -> bool {
     };
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
-    let are_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let are_digits =
+        |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     are_digits(whole)
         && are_digits(fraction)
         && whole.trim_start_matches('0').len() as u64 <= precision - scale

@@ -7,7 +7,7 @@ mod built_in;
 mod print;
 mod proto2;
 
-use super::Referenced;
+use super::{Incompatibility, InvalidSchema, InvalidValue, Referenced, errors::FieldChange};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use prost::Message;
 use prost_reflect::{
@@ -30,7 +30,7 @@ const DEPTH_MAX: usize = 48;
 pub(crate) struct Protobuf(FileDescriptor);
 
 impl Protobuf {
-    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, referenced: &Referenced) -> Result<Self, InvalidSchema> {
         let own = (OWN.to_owned(), text.to_owned());
         let files: HashMap<_, _> = referenced.iter().cloned().chain([own]).collect();
         // The libraries panic on a descriptor in another syntax.
@@ -38,12 +38,10 @@ impl Protobuf {
             matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3"))
         };
         if files.values().filter_map(|text| descriptor(text)).any(|(file, _)| !is_known(&file)) {
-            return Err(
-                "its syntax is neither proto2 nor proto3: editions are not supported".to_owned()
-            );
+            return Err(InvalidSchema::Syntax);
         }
         if files.values().any(|text| is_deep(text)) {
-            return Err(format!("it is nested deeper than {DEPTH_MAX}"));
+            return Err(InvalidSchema::TooDeep(DEPTH_MAX));
         }
         let mut compiler = Compiler::with_file_resolver(Files(files));
         // The debug form has the line and column.
@@ -51,8 +49,8 @@ impl Protobuf {
             let text = format!("{error:?}");
             let place = text.strip_prefix(OWN).and_then(|rest| rest.strip_prefix(':'));
             match place.filter(|place| place.starts_with(|first: char| first.is_ascii_digit())) {
-                Some(place) => format!("line {place}"),
-                None => text,
+                Some(place) => InvalidSchema::Library(format!("line {place}")),
+                None => InvalidSchema::Library(text),
             }
         })?;
         let mut pool = compiler.descriptor_pool();
@@ -63,9 +61,9 @@ impl Protobuf {
             }
         }
         if let Some(map) = pool.all_messages().find(is_malformed_map) {
-            return Err(format!("{} is not the entry of a map", map.full_name()));
+            return Err(InvalidSchema::MalformedMap(map.full_name().to_owned()));
         }
-        pool.get_file_by_name(OWN).map(Self).ok_or_else(|| "it is empty".to_owned())
+        pool.get_file_by_name(OWN).map(Self).ok_or(InvalidSchema::Empty)
     }
 
     /// The source in a fixed layout.
@@ -95,18 +93,18 @@ impl Protobuf {
         found
     }
 
-    pub(super) fn reads(&self, written: &Self) -> Result<(), String> {
+    pub(super) fn reads(&self, written: &Self) -> Result<(), Incompatibility> {
         let was = written.0.package_name();
         let is = self.0.package_name();
         if was != is {
-            return Err(format!("the package {was:?} has become {is:?}"));
+            return Err(Incompatibility::Package { written: was.to_owned(), read: is.to_owned() });
         }
         let here: HashMap<_, _> =
             self.messages().into_iter().map(|new| (within_file(&new), new)).collect();
         let mut open = Vec::new();
         for old in written.messages() {
             let name = within_file(&old);
-            let new = here.get(&name).ok_or_else(|| format!("the message {name} is missing"))?;
+            let new = here.get(&name).ok_or(Incompatibility::MissingMessage(name))?;
             open.push((new.clone(), old));
         }
         let mut seen = BTreeSet::new();
@@ -127,10 +125,10 @@ impl Protobuf {
         Ok(())
     }
 
-    pub(super) fn check(&self, value: &Value) -> Result<(), String> {
-        let message = self.messages().into_iter().next().ok_or("the schema has no message")?;
+    pub(super) fn check(&self, value: &Value) -> Result<(), InvalidValue> {
+        let message = self.messages().into_iter().next().ok_or(InvalidValue::NoMessage)?;
         let message = DynamicMessage::deserialize(message, value);
-        proto2::check(&message.map_err(|error| error.to_string())?)
+        proto2::check(&message.map_err(|error| InvalidValue::Library(error.to_string()))?)
     }
 }
 
@@ -155,33 +153,37 @@ fn within_file(message: &MessageDescriptor) -> String {
     name.strip_prefix(package).unwrap_or(name).trim_start_matches('.').to_owned()
 }
 
-fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), String> {
+fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Incompatibility> {
     let name = within_file(old);
+    let changed = |field: &FieldDescriptor, change| Incompatibility::Field {
+        message: name.clone(),
+        field: field.name().to_owned(),
+        change,
+    };
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
     for field in new.fields().filter(is_required) {
         if old.get_field(field.number()).is_none_or(|old| !is_required(&old)) {
-            return Err(format!("the field {} of {name} has become required", field.name()));
+            return Err(changed(&field, FieldChange::Required));
         }
     }
     // For each new oneof: the last of its fields that existed, and the oneof that this was in.
     let mut origins = HashMap::new();
     for was in old.fields() {
-        let field_name = format!("the field {} of {name}", was.name());
         let real_oneof = |field: &FieldDescriptor| {
             field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
         };
         let Some(is) = new.get_field(was.number()) else {
             if is_required(&was) || real_oneof(&was).is_some() {
-                return Err(format!("{field_name} is missing"));
+                return Err(changed(&was, FieldChange::Missing));
             }
             continue;
         };
         if kind(was.kind()) != kind(is.kind()) {
-            return Err(format!("{field_name} has another type"));
+            return Err(changed(&was, FieldChange::Type));
         }
         let is_number = !matches!(was.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
         if was.is_list() != is.is_list() && is_number || was.is_map() != is.is_map() {
-            return Err(format!("{field_name} is repeated in one of them only"));
+            return Err(changed(&was, FieldChange::Repetition));
         }
         let Some(oneof) = real_oneof(&is) else { continue };
         let origin = real_oneof(&was);
@@ -190,11 +192,11 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Strin
             origins.insert(oneof.name().to_owned(), (is.clone(), origin.clone()))
             && (origin.is_none() || origin != its_origin)
         {
-            let both = format!("{} and {}", other.name(), is.name());
-            let oneof = oneof.name();
-            return Err(format!(
-                "the fields {both} of {name} could be set together, and now share the oneof {oneof}"
-            ));
+            return Err(Incompatibility::SharedOneof {
+                message: name,
+                fields: [other.name().to_owned(), is.name().to_owned()],
+                oneof: oneof.name().to_owned(),
+            });
         }
     }
     Ok(())

@@ -76,7 +76,7 @@ impl Printer {
             let proto = message.descriptor_proto();
             let mut children = message.child_messages().peekable();
             let oneof = |field: &FieldDescriptorProto| {
-                field.oneof_index.filter(|_| !field.proto3_optional())
+                if field.proto3_optional() { None } else { field.oneof_index }
             };
             for fields in proto.field.chunk_by(|a, b| oneof(a).is_some() && oneof(a) == oneof(b)) {
                 let number = u32::try_from(fields[0].number()).unwrap_or_default();
@@ -88,7 +88,9 @@ impl Printer {
                     children.next();
                 }
                 let print = |out: &mut Self| fields.iter().for_each(|one| out.field(message, one));
-                match first.containing_oneof().filter(|_| oneof(&fields[0]).is_some()) {
+                // The compiler gives an `optional` field a oneof of its own, which the source does not have.
+                let declared_oneof = oneof(&fields[0]).and(first.containing_oneof());
+                match declared_oneof {
                     Some(oneof) => out.block(&format!("oneof {}", oneof.name()), |out| {
                         out.options(&oneof.options());
                         print(out);
@@ -112,12 +114,12 @@ impl Printer {
     fn field(&mut self, message: &MessageDescriptor, proto: &FieldDescriptorProto) {
         let number = u32::try_from(proto.number()).unwrap_or_default();
         let Some(field) = message.get_field(number) else { return };
-        let kind = match field.kind().as_message().filter(|_| field.is_map()) {
-            Some(entry) => {
+        let kind = match field.kind().as_message() {
+            Some(entry) if field.is_map() => {
                 let parts: Vec<_> = entry.descriptor_proto().field.iter().map(type_name).collect();
                 format!("map<{}>", parts.join(", "))
             }
-            None => self.labelled(proto),
+            _ => self.labelled(proto),
         };
         let mut all = options(&field.options());
         if field.json_name() != json_name(field.name()) {

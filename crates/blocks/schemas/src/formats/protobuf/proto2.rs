@@ -1,24 +1,28 @@
 //! The rules that only proto2 has: required fields, closed enums and extensions.
 
 use super::{kind, within_file};
+use crate::formats::{Incompatibility, InvalidValue};
 use prost_reflect::{
     Cardinality, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Syntax, Value,
 };
 
 /// Checks that `message` has its required fields, and only known values of closed enums. The library checks neither.
-pub(super) fn check(message: &DynamicMessage) -> Result<(), String> {
+pub(super) fn check(message: &DynamicMessage) -> Result<(), InvalidValue> {
     for field in message.descriptor().fields() {
         if message.has_field(&field) {
             let checked = check_value(&field.kind(), &message.get_field(&field));
-            checked.map_err(|why| format!("{}: {why}", field.name()))?;
+            checked.map_err(|cause| InvalidValue::InField {
+                field: field.name().to_owned(),
+                cause: Box::new(cause),
+            })?;
         } else if field.cardinality() == Cardinality::Required {
-            return Err(format!("the required field {} is missing", field.name()));
+            return Err(InvalidValue::MissingRequiredField(field.name().to_owned()));
         }
     }
     Ok(())
 }
 
-fn check_value(kind: &Kind, value: &Value) -> Result<(), String> {
+fn check_value(kind: &Kind, value: &Value) -> Result<(), InvalidValue> {
     match (kind, value) {
         (_, Value::Message(message)) => check(message),
         (_, Value::List(items)) => items.iter().try_for_each(|item| check_value(kind, item)),
@@ -30,7 +34,10 @@ fn check_value(kind: &Kind, value: &Value) -> Result<(), String> {
             if known.parent_file().syntax() == Syntax::Proto2
                 && known.get_value(*number).is_none() =>
         {
-            Err(format!("{number} is no value of {}", known.name()))
+            Err(InvalidValue::UnknownNumber {
+                enumeration: known.name().to_owned(),
+                number: *number,
+            })
         }
         _ => Ok(()),
     }
@@ -40,7 +47,7 @@ fn check_value(kind: &Kind, value: &Value) -> Result<(), String> {
 pub(super) fn compare_extensions(
     new: &MessageDescriptor,
     old: &MessageDescriptor,
-) -> Result<(), String> {
+) -> Result<(), Incompatibility> {
     let kind_in = |message: &MessageDescriptor, number| {
         let field = message.get_field(number).map(|field| field.kind());
         field.or_else(|| Some(message.get_extension(number)?.kind())).map(kind)
@@ -48,9 +55,10 @@ pub(super) fn compare_extensions(
     for extension in old.extensions().chain(new.extensions()) {
         let number = extension.number();
         if kind_in(new, number).zip(kind_in(old, number)).is_some_and(|(is, was)| is != was) {
-            let name = extension.name();
-            let message = within_file(old);
-            return Err(format!("the extension {name} of {message} has another type"));
+            return Err(Incompatibility::Extension {
+                message: within_file(old),
+                extension: extension.name().to_owned(),
+            });
         }
     }
     Ok(())
