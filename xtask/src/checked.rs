@@ -129,8 +129,10 @@ pub(crate) fn without_warnings(command: &mut Command) -> Result<Vec<Value>> {
 /// The text of a message that is a warning or an error of the compiler.
 fn diagnostic(message: &Value) -> Option<&str> {
     let level = &message["message"]["level"];
-    let text = &message["message"]["rendered"];
-    text.as_str().filter(|_| level == "warning" || level == "error")
+    if level != "warning" && level != "error" {
+        return None;
+    }
+    message["message"]["rendered"].as_str()
 }
 
 /// The test programs that this `cargo test` would run.
@@ -143,7 +145,10 @@ pub(crate) fn compile(mut command: Command) -> Result<Vec<TestProgram>> {
 /// The test programs that Cargo's `messages` name.
 fn programs_in(messages: &[Value]) -> Vec<TestProgram> {
     let program = |message: &Value| {
-        let path = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
+        if message["profile"]["test"] != true {
+            return None;
+        }
+        let path = message["executable"].as_str()?;
         let package = Path::new(message["manifest_path"].as_str()?).parent()?;
         let name = message["target"]["name"].as_str()?.to_owned();
         Some(TestProgram { name, path: path.into(), package: package.into() })

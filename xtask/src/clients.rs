@@ -3,7 +3,7 @@
 use crate::{
     go::Build,
     shell,
-    test::tally::{self, Tally},
+    tally::{self, Tally},
     tools,
 };
 use anyhow::{Context, Result};
@@ -85,7 +85,8 @@ pub(crate) fn run() -> Result<()> {
 fn script(folder: impl AsRef<Path>, text: &str) -> Result<Command> {
     let tools = shell::root()?.join(".tools");
     // The last has Node, if the machine has none.
-    let mut folders = Vec::from(["clients/bin", "ruff/bin", "python/bin"].map(|it| tools.join(it)));
+    let mut folders =
+        Vec::from(["clients/bin", "ruff/bin", "python/bin"].map(|folder| tools.join(folder)));
     folders.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
     let mut command = shell::command("bash", &["-ec", text]);
     command.current_dir(folder).env("PATH", env::join_paths(folders)?).env_remove("OUTRIGGER_BIN");
@@ -211,7 +212,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
         let readme = fs::read_to_string(project.join("README.md"))?;
         let block = readme
             .split("```")
-            .find_map(|it| it.strip_prefix("sh\n"))
+            .find_map(|block| block.strip_prefix("sh\n"))
             .context("the README has no commands")?;
         run(&project, &format!("export {own_binary}\n{block}"))?;
     }

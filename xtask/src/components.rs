@@ -1,6 +1,6 @@
 //! `cargo xtask components`: builds `outrigger-components`, the companion program in Go. Its checks are here too.
 
-use crate::{go::Build, shell, test::tally::Tally};
+use crate::{go::Build, shell, tally::Tally};
 use anyhow::{Context, Result, ensure};
 use std::{
     fs,

@@ -51,19 +51,9 @@ fn generate_types() -> Result<()> {
     shell::run(command.args(["--output", "openapi.d.ts", "--default-non-nullable=false"]))
 }
 
-/// Whether Chromium is on the path, or `CHROMIUM` names a browser.
-pub(crate) fn has_browser() -> bool {
-    std::env::var_os("CHROMIUM").is_some() || shell::exists("chromium")
-}
-
-/// The Debian packages that are missing for the journeys.
-pub(crate) fn browser_packages() -> &'static [&'static str] {
-    if has_browser() { &[] } else { &["chromium", "fonts-inter"] }
-}
-
 /// Runs the journeys in Chromium, and answers where the pictures of the screens are.
 pub(crate) fn journeys(binary: &Path) -> Result<PathBuf> {
-    tools::debian(browser_packages())?;
+    tools::debian(tools::browser_packages())?;
     let pictures = shell::target()?.join("console");
     fs::create_dir_all(&pictures)?;
     let mut command = node_command()?;

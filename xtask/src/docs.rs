@@ -170,7 +170,10 @@ fn section(page: &mut String, command: &[&str], help: &str) {
 fn option(line: &str) -> Option<&str> {
     let text = line.trim_start();
     let begun = (1..8).contains(&(line.len() - text.len())) && text.starts_with('-');
-    let name = line.split_once("--").filter(|_| begun)?.1;
+    if !begun {
+        return None;
+    }
+    let (_, name) = line.split_once("--")?;
     name.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').next()
 }
 
@@ -324,7 +327,10 @@ fn openapi(binary: &Path) -> Result<String> {
 
 /// `value` as JSON in which each operation and each schema takes one line.
 fn indented(value: &Value, depth: usize) -> String {
-    let Some(members) = value.as_object().filter(|_| depth < 3) else { return value.to_string() };
+    let members = match value.as_object() {
+        Some(members) if depth < 3 => members,
+        _ => return value.to_string(),
+    };
     let margin = "  ".repeat(depth);
     let line = |(name, member): (&String, &Value)| {
         format!("{margin}  {}: {}", Value::from(&**name), indented(member, depth + 1))

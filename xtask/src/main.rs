@@ -19,6 +19,7 @@ mod go;
 mod markdown;
 mod shell;
 mod sim;
+mod tally;
 mod test;
 mod tidy;
 mod tools;

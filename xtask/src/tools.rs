@@ -351,6 +351,16 @@ fn marker(tool: &str) -> String {
     format!("{TOOLS}/{tool}/.filled-from")
 }
 
+/// Whether Chromium is on the path, or `CHROMIUM` names a browser.
+pub(crate) fn has_browser() -> bool {
+    std::env::var_os("CHROMIUM").is_some() || shell::exists("chromium")
+}
+
+/// The Debian packages that are missing for the console's journeys.
+pub(crate) fn browser_packages() -> &'static [&'static str] {
+    if has_browser() { &[] } else { &["chromium", "fonts-inter"] }
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

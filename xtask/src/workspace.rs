@@ -34,7 +34,8 @@ impl Workspace {
         let metadata: Value = serde_json::from_str(&text)?;
         let root = Path::new(metadata["workspace_root"].as_str().context("no workspace root")?);
         let listed = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
-        let packages: Option<Vec<Package>> = listed.iter().map(|it| package(it, root)).collect();
+        let packages: Option<Vec<Package>> =
+            listed.iter().map(|entry| package(entry, root)).collect();
         Ok(Self { packages: packages.context("cargo metadata has a package without a name")? })
     }
 
@@ -50,7 +51,8 @@ impl Workspace {
         let mut waiting = vec![name];
         while let Some(used) = waiting.pop() {
             for package in &self.packages {
-                let uses_it = |it: &Dependency| it.name == used && !it.development;
+                let uses_it =
+                    |dependency: &Dependency| dependency.name == used && !dependency.development;
                 if package.dependencies.iter().any(uses_it) && found.insert(&package.name) {
                     waiting.push(&package.name);
                 }
@@ -63,7 +65,10 @@ impl Workspace {
     pub(crate) fn tested_with<'a>(&'a self, name: &'a str) -> BTreeSet<&'a str> {
         let built_on = self.built_on(name);
         let uses_one = |package: &&Package| {
-            package.dependencies.iter().any(|it| built_on.contains(it.name.as_str()))
+            package
+                .dependencies
+                .iter()
+                .any(|dependency| built_on.contains(dependency.name.as_str()))
         };
         let users = self.packages.iter().filter(uses_one);
         users.map(|package| package.name.as_str()).chain([name]).collect()

@@ -4,14 +4,15 @@
 //! user namespace that an unprivileged user has created, and whose root is that user. **Never map it to the real root.**
 //! Its network namespace has no interface to this machine's network, so there is no route out.
 
-use super::{control_plane, home, process};
+use super::{
+    home::{self, FIRST_ID},
+    process,
+};
 use crate::shell;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Pid;
 use std::{ffi::OsStr, fs, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
-/// The user and group that the cluster's root is outside.
-pub(super) const FIRST_ID: u32 = 1_000_000;
 const ID_COUNT: u32 = 65_536;
 
 /// The verb of all stages that run in the user namespace.
@@ -24,8 +25,8 @@ pub(super) const FIRST_STAGE: &str = "unshare";
 const MACHINE: [&str; 6] = ["--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup"];
 const ID_MAPS: [&str; 2] = ["gid_map", "uid_map"];
 
-/// Creates the namespaces, and returns when the control plane runs in them.
-pub(super) fn create() -> Result<()> {
+/// Creates the namespaces, and returns when the control plane in them `is_ready`.
+pub(super) fn create(is_ready: fn() -> bool) -> Result<()> {
     let id = FIRST_ID.to_string();
     // Each of these programs replaces itself with the next, so the process keeps its id.
     let mut command = without_environment("setsid");
@@ -53,7 +54,7 @@ pub(super) fn create() -> Result<()> {
     for map in ID_MAPS {
         fs::write(folder.join(map), id_map())?;
     }
-    wait_for(&control_plane::is_ready)
+    wait_for(&is_ready)
 }
 
 /// Fails unless this process is in the cluster's user namespace.
@@ -78,10 +79,10 @@ fn is_confining(map: &str) -> bool {
     map.split_whitespace().eq(id_map().split(' '))
 }
 
-/// Creates the other namespaces. Only a program that starts after the ids were mapped has the capabilities for it.
-pub(super) fn become_control_plane() -> Result<()> {
+/// Creates the other namespaces, and runs `stage` in them. Only a program that starts after the ids were mapped has the capabilities for it.
+pub(super) fn become_machine(stage: &str) -> Result<()> {
     let mut unshare = Command::new("unshare");
-    Err(add_machine(&mut unshare, &[control_plane::STAGE]).exec().into())
+    Err(add_machine(&mut unshare, &[stage]).exec().into())
 }
 
 /// Completes a command line that ends in `unshare`, so that `stage` is the first process of a simulated machine.

@@ -2,6 +2,7 @@
 
 use super::{
     home,
+    network::{BRIDGE, CONTROL_PLANE},
     node::Node,
     process::{self, run, start_server},
 };
@@ -10,8 +11,6 @@ use serde_json::json;
 use std::{env, fs};
 
 pub(super) const STAGE: &str = "control-plane";
-pub(super) const ADDRESS: &str = "10.200.0.1";
-pub(super) const BRIDGE: &str = "bridge0";
 
 const SERVICE_RANGE: &str = "10.96.0.0/16";
 /// The address of the Service `kubernetes`.
@@ -62,7 +61,7 @@ fn create_network() -> Result<()> {
     run("ip link set lo up")?;
     // Without an address of its own, a bridge takes that of a port, which changes when a node loses power.
     run(&format!("ip link add {BRIDGE} address 02:00:00:00:01:00 up type bridge"))?;
-    run(&format!("ip address add {ADDRESS}/24 dev {BRIDGE}"))?;
+    run(&format!("ip address add {CONTROL_PLANE}/24 dev {BRIDGE}"))?;
     run(&format!("ip route add {SERVICE_RANGE} dev {BRIDGE}"))?;
     Node::ALL.into_iter().try_for_each(Node::add_route_to_pods)
 }
@@ -75,7 +74,7 @@ fn create_credentials() -> Result<()> {
         ))
     };
     let leaf = "-CA root.crt -CAkey root.key -addext basicConstraints=CA:FALSE";
-    let names = format!("DNS:kubernetes.default.svc,IP:{API_SERVICE},IP:{ADDRESS}");
+    let names = format!("DNS:kubernetes.default.svc,IP:{API_SERVICE},IP:{CONTROL_PLANE}");
     certify("root", "-subj /CN=test-cluster")?;
     certify("server", &format!("{leaf} -subj /CN=api-server -addext subjectAltName={names}"))?;
     certify("admin", &format!("{leaf} -subj /O=system:masters/CN=admin"))?;
@@ -85,7 +84,7 @@ fn create_credentials() -> Result<()> {
 /// Writes the administrator's kubeconfig. It only names the files that the control plane will create.
 pub(super) fn write_kubeconfig() -> Result<()> {
     let file = |name: &str| home::state().join(name);
-    let server = format!("https://{ADDRESS}:6443");
+    let server = format!("https://{CONTROL_PLANE}:6443");
     let cluster = json!({ "server": server, "certificate-authority": file("root.crt") });
     let user = json!({ "client-certificate": file("admin.crt"), "client-key": file("admin.key") });
     let kubeconfig = json!({
@@ -105,7 +104,7 @@ pub(super) fn start_api_server() -> Result<()> {
     let running = process::recorded(API_SERVER_PID_FILE.as_ref(), API_SERVER);
     ensure!(running.is_none(), "the API server runs already");
     let pid = start_server(&format!(
-        "{API_SERVER} --etcd-servers={ETCD} --advertise-address={ADDRESS}
+        "{API_SERVER} --etcd-servers={ETCD} --advertise-address={CONTROL_PLANE}
          --tls-cert-file=server.crt --tls-private-key-file=server.key
          --client-ca-file=root.crt --authorization-mode=RBAC
          --service-account-signing-key-file=tokens.key --service-account-key-file=tokens.key

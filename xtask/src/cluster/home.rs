@@ -1,12 +1,14 @@
 //! The cluster's files. They are outside the checkout, which the cluster's unprivileged user may be unable to enter.
 
-use super::confinement::FIRST_ID;
 use anyhow::{Context, Result};
 use std::{
     fs::{self, Permissions},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
 };
+
+/// The user and group that the cluster's root is outside.
+pub(super) const FIRST_ID: u32 = 1_000_000;
 
 /// Only root can create it, and it is not below the folders that each node has for itself.
 const HOME: &str = "/var/cache/outrigger-test-cluster";

@@ -14,6 +14,7 @@ mod confinement;
 mod control_plane;
 mod home;
 mod image;
+mod network;
 mod node;
 mod process;
 
@@ -55,7 +56,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn run_inside(stage: &[&str]) -> Result<()> {
     confinement::ensure_confined()?;
     match *stage {
-        [confinement::FIRST_STAGE] => confinement::become_control_plane(),
+        [confinement::FIRST_STAGE] => confinement::become_machine(control_plane::STAGE),
         [control_plane::STAGE] => control_plane::boot(),
         [node::STAGE, name] => Node::named(name)?.boot(),
         ["stop", API_SERVER] => control_plane::stop_api_server(),
@@ -80,7 +81,7 @@ pub(crate) fn up() -> Result<()> {
 
 fn start() -> Result<()> {
     control_plane::write_kubeconfig()?;
-    confinement::create()?;
+    confinement::create(control_plane::is_ready)?;
     for node in Node::ALL {
         confinement::run_inside(&["start", &node.name()])?;
     }

@@ -1,9 +1,8 @@
 //! A node: a simulated machine with containerd, the kubelet and kube-proxy. Its files outlast a loss of power.
 
 use super::{
-    confinement,
-    control_plane::{self, BRIDGE},
-    home,
+    confinement, home,
+    network::{self, BRIDGE},
     process::{self, run, start_server},
 };
 use anyhow::{Context, Result, ensure};
@@ -109,7 +108,7 @@ impl Node {
         // `power_on` adds the interface once this machine exists.
         process::retry(|| run("ip link set eth0 up"))?;
         run(&format!("ip address add {}/24 dev eth0", self.address()))?;
-        run(&format!("ip route add default via {}", control_plane::ADDRESS))?;
+        run(&format!("ip route add default via {}", network::CONTROL_PLANE))?;
         // Packets for a pod that is gone are dropped, as in a cloud's network.
         run(&format!("ip route add blackhole {}", self.pod_range()))?;
         Self::ALL.into_iter().filter(|node| *node != self).try_for_each(Self::add_route_to_pods)?;
@@ -170,7 +169,7 @@ impl Node {
             "containerRuntimeEndpoint": format!("unix://{}", self.socket().display()),
             "volumePluginDir": self.folder().join("plugins"),
             "clusterDomain": "cluster.local",
-            "clusterDNS": [control_plane::ADDRESS],
+            "clusterDNS": [network::CONTROL_PLANE],
             "resolvConf": "",
             // Only the cluster's own network reaches the kubelet.
             "authentication": { "anonymous": { "enabled": true }, "webhook": { "enabled": false } },

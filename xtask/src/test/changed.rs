@@ -181,7 +181,9 @@ fn of_code(path: &Path, workspace: &Workspace, tree: &Tree) -> Option<Selection>
 fn is_only_for_tests(path: &Path, package: &Package) -> bool {
     let inside = path.strip_prefix(&package.folder).unwrap_or(path);
     if package.name == HARNESS {
-        return ["blocks", "kubernetes", "released"].iter().any(|it| inside.starts_with(it));
+        return ["blocks", "kubernetes", "released"]
+            .iter()
+            .any(|folder| inside.starts_with(folder));
     }
     inside.iter().any(|name| name == "tests" || name == "tests.rs" || name == "examples")
 }

@@ -4,11 +4,11 @@ use super::{
     lanes::{at_low_priority, counted, join},
     selection::Selection,
     slow,
-    tally::{self, Tally},
 };
 use crate::{
     checked::{self, TestProgram},
     shell,
+    tally::{self, Tally},
     workspace::Workspace,
 };
 use anyhow::Result;
@@ -25,7 +25,8 @@ pub(super) fn run(selection: &Selection, workspace: &Workspace) -> Result<Tally>
         return Ok(Tally::default());
     }
     let root = shell::root()?;
-    let packages = workspace.packages.iter().filter(|it| selection.packages.contains(&it.name));
+    let packages =
+        workspace.packages.iter().filter(|package| selection.packages.contains(&package.name));
     let folders: Vec<_> = packages.map(|package| root.join(&package.folder)).collect();
     Ok(counted("the crates", || {
         let compile = || shell::step("compiling the tests of the crates", checked::test_programs);

@@ -4,11 +4,11 @@ use super::{
     lanes::{counted, join},
     selection::Selection,
     slow, suites,
-    tally::{self, Tally},
 };
 use crate::{
     checked::{self, TestProgram},
     shell,
+    tally::{self, Tally},
 };
 use anyhow::Result;
 use std::{path::Path, process::Command, thread};

@@ -3,10 +3,10 @@
 //! A tool that does not understand an operation may leave it out and still succeed, so each is looked for in the client.
 //! The clients stay in `target/generators`.
 
-use super::tally::Tally;
 use crate::{
     console::{self, OPENAPI, OPENAPI_TYPESCRIPT, TYPESCRIPT},
     shell,
+    tally::Tally,
     tools::generators::{self, PINS},
 };
 use anyhow::{Context, Result, ensure};
@@ -53,7 +53,9 @@ fn operation_ids(document: &Path) -> Result<Vec<String>> {
     let paths = document["paths"].as_object().context("the document has no paths")?;
     let operations = paths.values().filter_map(Value::as_object).flat_map(|path| path.values());
     operations
-        .map(|it| Ok(it["operationId"].as_str().context("an operation has no id")?.to_owned()))
+        .map(|operation| {
+            Ok(operation["operationId"].as_str().context("an operation has no id")?.to_owned())
+        })
         .collect()
 }
 

@@ -1,12 +1,11 @@
 //! The part `kubernetes` of the long tests: the test program of that name, on a new [test cluster](crate::cluster).
 
-use super::{
-    long::{FIRST_BUILD, release_and_tests},
-    tally::{self, Tally},
-};
+use super::builds::{FIRST_BUILD, release_and_tests};
 use crate::{
     checked::{self, TestProgram},
-    cluster, components, shell, tools,
+    cluster, components, shell,
+    tally::{self, Tally},
+    tools,
 };
 use anyhow::{Context, Result, ensure};
 use std::{

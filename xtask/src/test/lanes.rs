@@ -1,7 +1,6 @@
 //! Runs steps beside each other.
 
-use super::tally::Tally;
-use crate::shell;
+use crate::{shell, tally::Tally};
 use anyhow::{Result, anyhow};
 use std::thread::{self, ScopedJoinHandle};
 

@@ -2,11 +2,11 @@
 //! it can run alone: `cargo xtask test --long recovery seeds`.
 
 use super::{
+    builds::{FIRST_BUILD, release_and_tests},
     end_to_end::with_binary,
     generators, kubernetes,
     lanes::counted,
     platforms, slow,
-    tally::{self, Tally},
 };
 use crate::{
     bench,
@@ -14,6 +14,7 @@ use crate::{
     components,
     go::Build,
     shell, sim,
+    tally::{self, Tally},
     tools::{self, Tool},
 };
 use anyhow::{Context, Result};
@@ -94,9 +95,6 @@ const PARTS: &[Part] = &[
     },
     Part { name: "seeds", about: "1,000 seeds of each simulation", run: seeds },
 ];
-
-/// The arguments of cargo that select the README's first build.
-pub(super) const FIRST_BUILD: [&str; 3] = ["--profile", "quick", "--no-default-features"];
 
 /// A line for each part.
 pub(crate) fn list() -> String {
@@ -181,13 +179,6 @@ fn figures() -> Result<Tally> {
     bench::check()?;
     checked::without_warnings(&mut checked::cargo(&["check", "--package", "policy-benches"]))?;
     Ok(Tally::of_passed())
-}
-
-/// Builds the release binary, and the end-to-end tests with their tools.
-pub(super) fn release_and_tests() -> Result<(PathBuf, Vec<TestProgram>)> {
-    tools::install(&Tool::all())?;
-    shell::run(&mut shell::cargo(&["build", "--release", "--locked"]))?;
-    Ok((shell::release_binary()?, checked::test_programs()?))
 }
 
 fn release() -> Result<Tally> {

@@ -23,6 +23,7 @@
 //!
 //! Tests are counted across all steps; the last line is the sum.
 
+mod builds;
 mod changed;
 mod crates;
 mod end_to_end;
@@ -35,13 +36,13 @@ mod selection;
 mod slow;
 mod subjects;
 mod suites;
-pub(crate) mod tally;
 
 use crate::{
     book,
     checked::{self, TestProgram},
     clients, components, console, deny, docs, examples,
     shell::{self, step},
+    tally::Tally,
     tidy, tools,
     tree::Tree,
     workspace::Workspace,
@@ -50,7 +51,6 @@ use anyhow::{Result, bail};
 use lanes::{counted, join};
 use selection::{Check, Selection};
 use std::{path::Path, thread};
-use tally::Tally;
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let workspace = Workspace::load()?;
@@ -204,7 +204,7 @@ fn run_examples(binary: &Path) -> Result<Tally> {
 }
 
 fn journeys(binary: &Path) -> Result<Tally> {
-    if !console::has_browser() {
+    if !tools::has_browser() {
         return Ok(Tally::of_skipped("the console in a browser", "Chromium is not installed"));
     }
     console::journeys(binary)?;

@@ -1,10 +1,11 @@
 //! The long checks for other platforms, all run on x86-64 Linux. `docs/operate/install.md` says what they prove.
 
-use super::{
-    long::FIRST_BUILD,
+use super::builds::FIRST_BUILD;
+use crate::{
+    shell,
     tally::{self, Tally},
+    tools,
 };
-use crate::{shell, tools};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::process::Command;

@@ -2,8 +2,10 @@
 //!
 //! They are listed here, and not marked as ignored, so that `cargo test` in their crate still runs them.
 
-use super::tally::{self, Tally};
-use crate::checked::{self, TestProgram};
+use crate::{
+    checked::{self, TestProgram},
+    tally::{self, Tally},
+};
 use anyhow::{Result, ensure};
 
 /// Test programs, and the full names of their slow tests. A comment names the quicker relatives of the tests after it.

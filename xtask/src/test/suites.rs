@@ -66,7 +66,7 @@ fn with_helpers(tree: &Tree, suite: &str) -> BTreeSet<String> {
     while let Some(user) = waiting.pop() {
         let source = own_source(tree, &user);
         let names = imported_names(&source);
-        for used in modules.iter().filter(|it| names.contains(module(it))) {
+        for used in modules.iter().filter(|path| names.contains(module(path))) {
             if !contains(used, &user) && found.insert(used.clone()) {
                 waiting.push(used.clone());
             }

@@ -7,6 +7,7 @@ mod bindings;
 pub(crate) mod circles;
 mod layers;
 mod modules;
+mod obscure;
 mod pages;
 mod roles;
 mod text;
@@ -50,6 +51,7 @@ pub(crate) fn run() -> Result<()> {
     for source in &sources {
         findings.extend(text::check(source));
         findings.extend(bindings::check(source));
+        findings.extend(obscure::check(source));
     }
     for line in text::size_report(&sources) {
         shell::say(&line);

@@ -10,7 +10,8 @@ pub(super) fn unlisted(tree: &Tree) -> Vec<String> {
     let declared = tree.text(Path::new(ROLES)).unwrap_or_default();
     let roles = Vec::from_iter(declared.lines().filter_map(field_and_trait));
     let mut findings = Vec::new();
-    for file in tree.below(Path::new("crates/blocks")).filter(|it| it.ends_with("src/block.rs")) {
+    for file in tree.below(Path::new("crates/blocks")).filter(|path| path.ends_with("src/block.rs"))
+    {
         let description = tree.text(file).unwrap_or_default();
         let sources = tree.below(file.parent().unwrap_or(file)).filter_map(|path| tree.text(path));
         let lines = sources.flat_map(str::lines);

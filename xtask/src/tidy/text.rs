@@ -79,7 +79,7 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     let mut findings = Vec::new();
     let mut find = |what: String| findings.push(format!("{}: {what}", source.shown()));
     let foreign_layout = source.path.starts_with(FOREIGN_LAYOUT);
-    if let Some(name) = vague_name(&source.path).filter(|_| !foreign_layout) {
+    if !foreign_layout && let Some(name) = vague_name(&source.path) {
         find(format!("`{name}` is too vague a name; say what is in it"));
     }
     let foreign_allowed = is_at_the_wire(&source.path)

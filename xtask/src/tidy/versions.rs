@@ -69,7 +69,8 @@ fn artefacts(tree: &Tree, version: &str) -> Vec<String> {
 
 /// The three numbers that `text` begins with. A port, as in `outrigger:3500`, is no version.
 fn leading_version(text: &str) -> Option<&str> {
-    let numbers = text.split(|it: char| !it.is_ascii_digit() && it != '.').next()?;
+    let numbers =
+        text.split(|character: char| !character.is_ascii_digit() && character != '.').next()?;
     let numbers = numbers.trim_end_matches('.');
     (numbers.split('.').count() == 3).then_some(numbers)
 }

@@ -4,7 +4,7 @@ use super::{
     absent, clients, cluster, conda, debian, debian_if_root, go_program, has_venv, javascript,
     maven, nats, node, python,
 };
-use crate::{console, go::Build, shell};
+use crate::{go::Build, shell};
 use anyhow::Result;
 use std::{collections::BTreeSet, path::Path};
 
@@ -93,7 +93,7 @@ impl Tool {
             Self::JavaSdk | Self::Avro | Self::Cassandra | Self::Kafka => {
                 absent(&[("java", "default-jre-headless"), ("mvn", "maven")])
             }
-            Self::Chromium => console::browser_packages().to_vec(),
+            Self::Chromium => super::browser_packages().to_vec(),
             Self::Pebble => absent(&[("pebble", "pebble")]),
             Self::Postgres => {
                 let server = unless_there("/usr/lib/postgresql", "postgresql");

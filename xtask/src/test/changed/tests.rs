@@ -93,7 +93,7 @@ fn what_no_rule_covers_brings_everything() {
 fn the_subjects_exist() {
     for subject in subjects::ALL {
         let package = format!("outrigger-{}", subject.name);
-        assert!(WORKSPACE.packages.iter().any(|it| it.name == package), "{package}");
+        assert!(WORKSPACE.packages.iter().any(|member| member.name == package), "{package}");
         let selection = subjects::about(&package);
         for page in &selection.pages {
             assert!(TREE.is_file(page), "{page:?}");

@@ -32,7 +32,8 @@ pub(super) fn circles(modules: &[Module<'_>]) -> Vec<Circle> {
     let name = |id: ModuleId| modules[id].name.to_owned();
     let mut circles = Vec::new();
     for (&id, reached) in &reach {
-        let leads_back = |other: &ModuleId| reach.get(other).is_some_and(|it| it.contains(&id));
+        let leads_back =
+            |other: &ModuleId| reach.get(other).is_some_and(|reached| reached.contains(&id));
         let members: BTreeSet<ModuleId> = reached.iter().copied().filter(leads_back).collect();
         // Each member finds the same circle. The first one reports it.
         if members.first() != Some(&id) {

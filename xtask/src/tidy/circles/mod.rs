@@ -66,11 +66,13 @@ pub(super) fn check(tree: &Tree) -> Vec<String> {
     let circles = find(tree, &[]);
     let list = read_list(tree);
     let mut findings = Vec::new();
-    for circle in circles.iter().filter(|circle| !list.iter().any(|it| it.covers(circle))) {
+    for circle in circles.iter().filter(|circle| !list.iter().any(|listed| listed.covers(circle))) {
         // If a listed circle has grown, its own edges are not what the author has to look at.
         let is_old = |edge: &Edge| {
             let mut same_parent = list.iter().filter(|listed| listed.parent == circle.parent);
-            same_parent.any(|it| it.members.contains(&*edge.from) && it.members.contains(&*edge.to))
+            same_parent.any(|listed| {
+                listed.members.contains(&*edge.from) && listed.members.contains(&*edge.to)
+            })
         };
         let closing = circle.edges.iter().filter(|edge| !is_old(edge));
         findings.push(format!(
@@ -136,7 +138,8 @@ fn find(tree: &Tree, crates: &[&str]) -> Vec<Circle> {
 
 fn read_list(tree: &Tree) -> Vec<Listed<'_>> {
     let lines = tree.text(Path::new(LIST)).unwrap_or_default().lines();
-    let entries = lines.filter(|line| !line.starts_with('#')).filter_map(|it| it.split_once(": "));
+    let entries =
+        lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
     entries
         .map(|(parent, members)| Listed { parent, members: members.split_whitespace().collect() })
         .collect()
@@ -145,7 +148,8 @@ fn read_list(tree: &Tree) -> Vec<Listed<'_>> {
 /// The text of the list without the circles and members that have gone.
 fn shrunk_list(tree: &Tree) -> String {
     let circles = find(tree, &[]);
-    let lines: BTreeSet<_> = read_list(tree).iter().flat_map(|it| it.shrunk(&circles)).collect();
+    let lines: BTreeSet<_> =
+        read_list(tree).iter().flat_map(|listed| listed.shrunk(&circles)).collect();
     lines.iter().fold(LIST_HEAD.to_owned(), |text, line| text + line + "\n")
 }
 

@@ -97,7 +97,8 @@ impl<'a> Names<'a> {
             meanings.push(Meaning::Item(id, name));
         }
         if id == ROOT {
-            let home = self.modules.iter().position(|it| it.exported_macros.contains(&name));
+            let home =
+                self.modules.iter().position(|module| module.exported_macros.contains(&name));
             meanings.extend(home.map(|home| Meaning::Item(home, name)));
         }
         if following.contains(&(id, name)) {

@@ -250,7 +250,7 @@ impl<'a> Reader<'a, '_> {
         for colon in parameters..tokens.after(parameters) {
             if tokens.text(colon) == ":" && tokens.before(colon) != "self" {
                 let written = named_type(tokens, colon + 1);
-                let own_type = outer.types.get("Self").filter(|_| written == ["Self"]);
+                let own_type = if written == ["Self"] { outer.types.get("Self") } else { None };
                 types.insert(tokens.before(colon), own_type.cloned().unwrap_or(written));
             }
         }

@@ -12,7 +12,10 @@ fn circles(root: &str, a: &str, b: &str) -> Vec<String> {
         ("crates/k/src/b/deep.rs", "pub fn deep() {}"),
     ]);
     let found = find(&tree, &[]);
-    found.iter().map(|it| line(&it.parent, it.members.iter().map(String::as_str))).collect()
+    found
+        .iter()
+        .map(|circle| line(&circle.parent, circle.members.iter().map(String::as_str)))
+        .collect()
 }
 
 #[test]
@@ -115,7 +118,10 @@ fn the_list_follows_a_circle_that_shrinks_but_not_one_that_grows() {
         (&["cd", "dc"], "k::p: a b\n", ""),
     ] {
         let tree = tree(edges, before);
-        assert!(check(&tree).iter().any(|it| it.contains("has shrunk or gone")), "{edges:?}");
+        assert!(
+            check(&tree).iter().any(|finding| finding.contains("has shrunk or gone")),
+            "{edges:?}"
+        );
         assert_eq!(shrunk_list(&tree), format!("{LIST_HEAD}{after}"));
     }
 }

@@ -79,7 +79,7 @@ impl Tally {
         let skipped = self.skipped_count();
         shell::say(&format!("\n{} passed, {} failed, {skipped} skipped", self.passed, self.failed));
         if self.failed > 0 {
-            let steps = Vec::from_iter(self.failed_in.iter().map(|it| it.step.as_str()));
+            let steps = Vec::from_iter(self.failed_in.iter().map(|failure| failure.step.as_str()));
             bail!("{} tests failed, in: {}", self.failed, steps.join(", "));
         }
         Ok(())
