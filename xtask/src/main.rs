@@ -2,7 +2,7 @@
 //!
 //! `cargo xtask VERB` runs this program. There are no shell scripts beside it, so that a task is read, reviewed and
 //! type-checked like the rest. A verb either checks and never writes to the tree (`tidy`, `deny`, `ci`, `test`, `bench
-//! --check`, `examples`) or writes files and lists them (`docs`, `book`, `console`, `dist`, `bench --save`, `circles --shrink`).
+//! --check`, `examples`) or writes files and lists them (`docs`, `book`, `console`, `dist`, `bench --save`).
 
 mod bench;
 mod book;
@@ -34,8 +34,6 @@ const USAGE: &str = "\
 usage: cargo xtask VERB
 
   tidy            rules that need no compiler: layers, circles of modules, names, file heads, sizes, links
-  circles [CRATE..]  list the sibling modules that depend on each other; for a crate also why, with --all in full
-  circles --shrink  remove the circles that have gone from xtask/circles.txt
   deny            licences, sources and duplicate versions of the dependencies
   advisories      known vulnerabilities of the dependencies; needs the network
   test            everything a change must pass; installs what the tests need
@@ -84,7 +82,6 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     shell::enter_root()?;
     match verb {
         "tidy" => tidy::run(),
-        "circles" => tidy::circles::run(rest),
         "deny" => deny::run(),
         "advisories" => deny::advisories(),
         "test" | "ci" => test::run(rest),

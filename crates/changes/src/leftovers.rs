@@ -145,7 +145,7 @@ fn due_since(step: &Step, backlog: &Backlog) -> Option<Wall> {
 
 fn problem(host: &Host, step: &Step, backlog: &Backlog) -> ListedProblem {
     let listed = |severity| {
-        ListedProblem::new(severity, "work-left-behind", &host.typed_storage_name(), step.to_string())
+        ListedProblem::new(severity, "work-left-behind", &host.storage_name(), step.to_string())
             .cause("this runtime has no such component, as after a rename; one with other files may still have it")
             .next(&backlog.remedy)
     };

@@ -66,7 +66,7 @@ pub enum LeftBehind {
     /// Events of a topic without groups, such as dead letters.
     UnreadTopic(String),
     /// Delayed events of these other apps, which may never start again.
-    EventsOfOtherApps(BTreeSet<String>),
+    EventsOfOtherApps(BTreeSet<StorageName>),
     /// A change of a key of the app.
     Change(UncopiedChange),
     /// A change of another key.
@@ -201,7 +201,7 @@ impl LeftBehind {
                 format!("the topic {topic} has events or dead letters that no group reads")
             }
             Self::EventsOfOtherApps(apps) => {
-                let apps = Vec::from_iter(apps.iter().map(String::as_str)).join(", ");
+                let apps = Vec::from_iter(apps.iter().map(StorageName::as_str)).join(", ");
                 format!("delayed events of {apps} are waiting there")
             }
             Self::Change(change) | Self::ChangeOfOtherApp(change) => {

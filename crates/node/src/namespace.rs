@@ -118,9 +118,8 @@ impl Node {
     /// Warns of each app here whose id also runs in another namespace of the common range.
     pub(crate) fn notice_shared_ids(&self) {
         for host in self.local_hosts() {
-            let own = shared_ids(&host)
-                .into_iter()
-                .filter(|shared| *shared.app == *host.typed_storage_name());
+            let own =
+                shared_ids(&host).into_iter().filter(|shared| *shared.app == *host.storage_name());
             self.notice(own.map(|shared| Notice {
                 code: Some("OUTR-0048"),
                 text: format!("{}. To keep them apart: {}", shared.what, shared.next),

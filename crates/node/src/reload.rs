@@ -330,15 +330,11 @@ async fn refresh_all(node: &Node, apps: &mut [Applied], version: &FilesVersion) 
 
 /// Lists a refused reload as a problem. The error may quote a line with a password, so only the log has it.
 fn list_failure(node: &Node, host: &Host, code: &str) -> Reported {
-    let problem = ListedProblem::new(
-        Severity::Error,
-        "reload-failed",
-        &host.typed_storage_name(),
-        NOT_RELOADED,
-    )
-    .since(node.world.wall())
-    .cause(format!("{code}; the runtime's log names the file or the component"))
-    .next(format!("outrigger explain {code}"));
+    let problem =
+        ListedProblem::new(Severity::Error, "reload-failed", &host.storage_name(), NOT_RELOADED)
+            .since(node.world.wall())
+            .cause(format!("{code}; the runtime's log names the file or the component"))
+            .next(format!("outrigger explain {code}"));
     problems::report(host, problem)
 }
 

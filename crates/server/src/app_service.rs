@@ -80,13 +80,24 @@ pub fn call_error(status: &Status) -> Option<&CallError> {
     std::error::Error::source(status)?.downcast_ref()
 }
 
+/// Why a health check over gRPC has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    /// The app did not answer.
+    #[error("{0}")]
+    Transport(String),
+    /// It answered with an error.
+    #[error("{}: {}", .0.code(), .0.message())]
+    Status(Status),
+}
+
 /// Probes the health of the sidecar's app, bypassing its concurrency limit.
-pub async fn probe(channel: &Arc<AppChannel>, deadline: Deadline) -> Result<(), String> {
+pub async fn probe(channel: &Arc<AppChannel>, deadline: Deadline) -> Result<(), ProbeError> {
     let service = AppService { bypasses_limit: true, ..AppService::new(channel, deadline) };
     let response = AppCallbackHealthCheckClient::new(service).health_check(()).await;
     response.map(drop).map_err(|status| match call_error(&status) {
-        Some(error) => error.to_string(),
-        None => format!("{}: {}", status.code(), status.message()),
+        Some(error) => ProbeError::Transport(error.to_string()),
+        None => ProbeError::Status(status),
     })
 }
 

@@ -155,5 +155,5 @@ pub(crate) async fn gauges(host: &Arc<Host>) -> Vec<Sample> {
         };
         kinds.map(sample).collect::<Vec<_>>()
     };
-    join_all(local_hosts(host).iter().map(|host| of_app(host.typed_storage_name()))).await.concat()
+    join_all(local_hosts(host).iter().map(|host| of_app(host.storage_name()))).await.concat()
 }

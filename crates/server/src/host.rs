@@ -31,7 +31,7 @@ use attributes::AppMetadata;
 use block::Blocks;
 use caller::CallerIdentity;
 use outrigger_calls::{AppChannel, Directory, Forwarding, Inbound, Invoker, Opaque};
-use outrigger_kernel::{AppName, Wall, World};
+use outrigger_kernel::{AppName, StorageName, Wall, World};
 use outrigger_resources::Configuration;
 use readiness::Health;
 use registry_view::RegistryView;
@@ -148,21 +148,15 @@ impl HostState {
 
     /// The name under which the app's data is stored.
     #[must_use]
-    pub fn typed_storage_name(&self) -> outrigger_kernel::StorageName {
-        outrigger_kernel::StorageName::new(&self.namespace, &self.app_id)
-    }
-
-    /// The same as text.
-    #[must_use]
-    pub fn storage_name(&self) -> String {
-        storage_name(&self.namespace, &self.app_id)
+    pub fn storage_name(&self) -> StorageName {
+        StorageName::new(&self.namespace, &self.app_id)
     }
 }
 
-/// The name under which the data of an app is stored.
+/// The name under which something of a namespace, such as a state store, is stored. An app has a [`StorageName`].
 #[must_use]
-pub fn storage_name(namespace: &str, app_id: &str) -> String {
-    AppName::new(namespace, app_id).storage_name()
+pub fn storage_name(namespace: &str, name: &str) -> String {
+    AppName::new(namespace, name).storage_name()
 }
 
 impl Host {

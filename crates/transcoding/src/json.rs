@@ -74,12 +74,12 @@ impl Writer {
                 self.out.push(b'{');
                 for (key, value) in entries {
                     self.key(&match key {
-                        MapKey::Bool(it) => it.to_string(),
-                        MapKey::I32(it) => it.to_string(),
-                        MapKey::I64(it) => it.to_string(),
-                        MapKey::U32(it) => it.to_string(),
-                        MapKey::U64(it) => it.to_string(),
-                        MapKey::String(it) => it.clone(),
+                        MapKey::Bool(flag) => flag.to_string(),
+                        MapKey::I32(number) => number.to_string(),
+                        MapKey::I64(number) => number.to_string(),
+                        MapKey::U32(number) => number.to_string(),
+                        MapKey::U64(number) => number.to_string(),
+                        MapKey::String(text) => text.clone(),
                     })?;
                     self.value(value, &kind)?;
                 }
@@ -183,8 +183,8 @@ fn float<W: Write + ?Sized>(
     match number.into() {
         f64::INFINITY => write!(out, "\"Infinity\""),
         f64::NEG_INFINITY => write!(out, "\"-Infinity\""),
-        it if it.is_nan() => write!(out, "\"NaN\""),
-        it if it == 0.0 || (1e-6..1e21).contains(&it.abs()) => write!(out, "{number}"),
+        value if value.is_nan() => write!(out, "\"NaN\""),
+        value if value == 0.0 || (1e-6..1e21).contains(&value.abs()) => write!(out, "{number}"),
         _ => write!(out, "{number:e}"),
     }
 }

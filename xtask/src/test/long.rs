@@ -9,16 +9,13 @@ use super::{
     platforms, slow,
 };
 use crate::{
-    bench,
-    checked::{self, TestProgram},
-    components,
+    bench, checked, components,
     go::Build,
     shell, sim,
     tally::{self, Tally},
-    tools::{self, Tool},
+    tools,
 };
 use anyhow::{Context, Result};
-use std::path::PathBuf;
 
 struct Part {
     name: &'static str,

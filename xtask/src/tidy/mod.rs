@@ -4,7 +4,7 @@
 //! rules run before the task fails, so one run shows every finding.
 
 mod bindings;
-pub(crate) mod circles;
+mod circles;
 mod layers;
 mod modules;
 mod obscure;

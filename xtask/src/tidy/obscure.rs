@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn both_habits_are_refused_outside_tests() {
-        for (code, finding) in [("let it = 1;", VAGUE_NAME), ("a.filter(|_| b)", HIDDEN_CONDITION)] {
+        for (code, finding) in [("let it = 1;", VAGUE_NAME), ("a.filter(|_| b)", HIDDEN_CONDITION)]
+        {
             let after_tests = format!("#[cfg(test)] mod tests {{ {code} }}\nfn f() {{ {code} }}");
             let expected = format!("crates/a/src/lib.rs: line 2: {finding}");
             assert_eq!(findings("crates/a/src/lib.rs", &after_tests), [expected]);

@@ -174,7 +174,7 @@ impl Diagnostics for ActorsBlock {
             for (actor_type, report) in
                 Service::of(&host).map(|service| service.reports(0)).unwrap_or_default()
             {
-                samples.extend(metrics::samples(&host.typed_storage_name(), &actor_type, &report));
+                samples.extend(metrics::samples(&host.storage_name(), &actor_type, &report));
             }
         }
         Box::pin(async { Ok(samples) })

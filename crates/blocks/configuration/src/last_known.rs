@@ -69,7 +69,8 @@ impl Store {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
-        let timeout = if values.lock().is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
+        let timeout =
+            if values.lock().is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
         let why = match self.space().unless_unavailable(timeout, read).await {
             Ok(Err(GetError::Store(StoreFault::Unavailable(why)))) => ReadError::Unavailable(why),
             Ok(read) => return read,

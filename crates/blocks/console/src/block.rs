@@ -79,7 +79,7 @@ async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
         audit::record_action(
             &tokens.space,
             &token.name,
-            x.host.typed_storage_name(),
+            x.host.storage_name(),
             x.matched.route.name,
             request,
         )
@@ -90,7 +90,6 @@ async fn opens(x: &Exchange<'_>, secret: &str) -> bool {
 
 async fn record_admin(host: &Host, operation: &str, request: String) {
     if let Some(tokens) = host.part::<Tokens>().get() {
-        audit::record_action(&tokens.space, "admin", host.typed_storage_name(), operation, request)
-            .await;
+        audit::record_action(&tokens.space, "admin", host.storage_name(), operation, request).await;
     }
 }

@@ -120,7 +120,7 @@ impl Diagnostics for GatewayBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
         let components = host.components.load();
         let Some(gateway) = Gateway::among(&components) else { return Vec::new() };
-        let app = host.typed_storage_name();
+        let app = host.storage_name();
         [gateway.tls.problems(&app, host.world.wall()), gateway.table.policy_problems(&app)]
             .concat()
     }

@@ -112,7 +112,7 @@ pub(crate) async fn answer(
         Some(result) => result.value(&scope(&parts)).map_err(|why| {
             tracing::warn!(
                 route = &*forward.rule.name,
-                why,
+                %why,
                 "the result of a composition cannot be made"
             );
             Refusal::new(&codes::PART, "the parts do not make a response")

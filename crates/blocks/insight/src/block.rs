@@ -102,7 +102,7 @@ impl Lifecycle for InsightBlock {
             Arc::new(Insight { recorder, slos, served: Mutex::default() })
         });
         if bytes > 0 {
-            host.metrics.observe_with(insight.recorder.observer(host.typed_storage_name()));
+            host.metrics.observe_with(insight.recorder.observer(host.storage_name()));
         }
     }
 

@@ -55,7 +55,7 @@ impl Block for JobsBlock {
 
 impl Lifecycle for JobsBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Jobs::new(space.clone(), &host.typed_storage_name()));
+        host.part().get_or_init(|| Jobs::new(space.clone(), &host.storage_name()));
     }
 
     fn start(&self, host: &Arc<Host>, health: HealthWatch) {

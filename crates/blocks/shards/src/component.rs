@@ -69,7 +69,7 @@ impl ShardedComponent {
 
     pub(crate) fn problems(&self, name: &str, host: &Host) -> Vec<ListedProblem> {
         let store = &self.store;
-        let app = host.typed_storage_name();
+        let app = host.storage_name();
         let mut problems = Vec::new();
         let problem = |severity, kind, what: String| {
             ListedProblem::new(severity, kind, &app, what)

@@ -203,7 +203,7 @@ impl Shared {
 
     pub(crate) fn problems(&self, host: &Host) -> Vec<ListedProblem> {
         let store = &*self.site.settings.store;
-        let app = host.typed_storage_name();
+        let app = host.storage_name();
         let status = self.status.lock();
         let peers = match &*status {
             Some(status) if host.world.mono().since(self.started) >= STARTUP_GRACE => {

@@ -72,12 +72,7 @@ impl Lifecycle for TransactionsBlock {
         if let Some(Store(space)) = host.part().get() {
             let participants = || Box::new(api::HostParticipants(Arc::downgrade(host)));
             host.part().get_or_init(|| {
-                Coordinator::new(
-                    space,
-                    &host.typed_storage_name(),
-                    outrigger_work::LEASE,
-                    participants(),
-                )
+                Coordinator::new(space, &host.storage_name(), outrigger_work::LEASE, participants())
             });
         }
         Box::pin(async {})

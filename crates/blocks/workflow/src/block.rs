@@ -67,7 +67,7 @@ impl ComponentTypes for WorkflowBlock {
 
 impl Lifecycle for WorkflowBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Workflows::new(space.clone(), &host.typed_storage_name()));
+        host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
         prepare_engines(host);
     }
 

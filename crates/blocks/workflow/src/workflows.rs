@@ -112,7 +112,9 @@ impl Workflows {
 
     fn reach(&self, id: Option<&str>, needs_grant: bool) -> Result<Self, WorkflowError> {
         let Some(id) = id.filter(|id| !id.is_empty()) else { return Ok(self.clone()) };
-        Ok(self.other(&names::resolve(self.name(), id)?, needs_grant))
+        // A client names an app. It reaches the instances of an extension through that app, and so under the extension's rules.
+        let app = names::resolve(self.name(), id)?.into_app();
+        Ok(self.other(&EngineName::of_code(app), needs_grant))
     }
 
     /// The workflows that are stored under the name `engine`.

@@ -37,7 +37,8 @@ fn failure(case: &Value) -> Option<String> {
         Err(error) => return expected.is_some().then(|| error.to_string()),
     };
     let subject = Subject::new(variables);
-    let result = condition.evaluate(&subject).0.expect("no panic").map(|value| written(&value));
+    let result =
+        condition.evaluate(&subject).result.expect("no panic").map(|value| written(&value));
     assert_eq!(condition.holds(&subject), result == Ok(true.into()), "the fast path: {case}");
     (result.as_ref().ok() != expected).then(|| format!("{result:?}"))
 }

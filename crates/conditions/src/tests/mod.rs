@@ -4,9 +4,8 @@ mod conformance;
 mod values;
 
 use crate::{
-    Condition, ConditionError, DEPTH_MAX, ENV, Subject, TEXT_BYTES_MAX,
-    meter::Metered,
-    plain::{Plain, Unresolved},
+    Condition, ConditionError, DEPTH_MAX, ENV, Subject, TEXT_BYTES_MAX, allowance::Unresolved,
+    budget::Evaluated, meter::Metered, plain::Plain,
 };
 use proptest::{prelude::*, sample::select};
 use serde_json::{Value, json};
@@ -175,9 +174,9 @@ fn expensive_conditions_exhaust_the_budget() {
         &doubled,
     ] {
         let condition = Condition::compile(rule, "e").unwrap();
-        let (result, within_budget) = condition.evaluate(&document);
-        assert!(!within_budget && matches!(result, Ok(Err(_))), "{rule}: {result:?}");
-        assert!(condition.evaluate(&Subject::new(&small)).1, "{rule}");
+        let Evaluated { result, is_within_budget } = condition.evaluate(&document);
+        assert!(!is_within_budget && matches!(result, Ok(Err(_))), "{rule}: {result:?}");
+        assert!(condition.evaluate(&Subject::new(&small)).is_within_budget, "{rule}");
     }
     let fractional_index = Condition::compile("e.a.all(x, e.b[x + 0.5] == 1)", "e").unwrap();
     assert!(!fractional_index.holds(&document));
@@ -381,7 +380,7 @@ proptest! {
         if let Some(plain) = Plain::new(program.expression(), "e") {
             let metered = Metered::new(program.expression().clone()).unwrap();
             for document in &documents {
-                let expected = match metered.run(|rule| Subject::new(document).execute(rule, "e")).0 {
+                let expected = match metered.run(|rule| Subject::new(document).execute(rule, "e")).result {
                     Ok(cel::Value::Bool(holds)) => Ok(holds),
                     _ => Err(Unresolved::Error),
                 };

@@ -117,7 +117,10 @@ fn extensions_stop_at_the_cost_limit() {
         "cel.bind(m, {e.text: 1}, lists.range(100).map(x, m).size())",
         &format!("lists.range(size(e.list) * 5).map(x, '{}').size()", "x".repeat(1900)),
     ] {
-        assert!(!Condition::compile(rule, "e").unwrap().evaluate(&subject).1, "{rule}");
+        assert!(
+            !Condition::compile(rule, "e").unwrap().evaluate(&subject).is_within_budget,
+            "{rule}"
+        );
     }
 }
 
@@ -129,6 +132,9 @@ fn the_deepest_calls_do_not_exhaust_the_stack() {
     {
         let rule = before.repeat(DEPTH_MAX - 1) + "e" + &after.repeat(DEPTH_MAX - 1);
         let condition = Condition::compile(&rule, "e").unwrap();
-        assert!(matches!(condition.evaluate(&Subject::new(&json!("x"))).0, Ok(Ok(_))), "{rule}");
+        assert!(
+            matches!(condition.evaluate(&Subject::new(&json!("x"))).result, Ok(Ok(_))),
+            "{rule}"
+        );
     }
 }

@@ -5,7 +5,10 @@ use crate::ConnectorContext;
 use deadpool_postgres::{Object, Pool};
 use outrigger_kernel::{Deadline, Mono};
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 pub(super) struct Connections {
     pub(super) target: PostgresTarget,

@@ -33,7 +33,7 @@ impl DirectTls {
         let callers = DirectCallers {
             workload: Some(Arc::clone(workload)),
             tls: workload.server().map_err(io::Error::other)?,
-            admits: |chain| matches!(peer(Some(chain)), Ok(Some((it, _))) if it.is_app(STORE.0, STORE.1)),
+            admits: |chain| matches!(peer(Some(chain)), Ok(Some((identity, _))) if identity.is_app(STORE.0, STORE.1)),
         };
         Ok(Self { client: client.map_err(io::Error::other)?, callers })
     }

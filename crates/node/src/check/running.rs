@@ -134,7 +134,7 @@ pub(crate) fn list_as_problem(host: &Host, issue: &Issue) -> Reported {
     let problem = ListedProblem::new(
         problems::Severity::Warning,
         "unresolved",
-        &host.typed_storage_name(),
+        &host.storage_name(),
         &issue.message,
     );
     problems::report(

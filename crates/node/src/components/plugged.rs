@@ -128,7 +128,7 @@ impl Builder<'_> {
     ) -> Result<Option<Arc<Link>>, Failure> {
         let sockets = &self.node.sockets;
         if let Some(Ok(offer)) = self.offers.get(&component.type_name) {
-            let app = self.assembly.typed_storage_name();
+            let app = self.assembly.storage_name();
             let name = &component.head.name;
             let settings = self.prepared(component, settings.clone());
             let opening =

@@ -65,7 +65,7 @@ impl Builder<'_> {
         let name = &component.head.name;
         engines
             .served_externally()
-            .remember(&stand_in_line(component, &self.assembly.typed_storage_name()));
+            .remember(&stand_in_line(component, &self.assembly.storage_name()));
         // The prefix is known, because that record has been read.
         let record = [engines.home.prefix(), IS_EXTERNAL.key(&key(component))].concat();
         let stand_in = engines.fence.add(name, record.into());
@@ -76,7 +76,7 @@ impl Builder<'_> {
     /// `component`, which its external system serves, if that has yet to be recorded.
     pub(super) fn to_record(&self, component: &Component) -> Option<Unrecorded> {
         let folder = self.node.engines.served_externally();
-        let app = self.assembly.typed_storage_name();
+        let app = self.assembly.storage_name();
         let is_auto = self.node.settings.components == ComponentsMode::Auto;
         let follows_record = (is_auto
             || self.keeps_first_choice(component) && self.node.feed().is_none())
@@ -104,7 +104,7 @@ impl Builder<'_> {
             let keys = AppKeys {
                 prefix: state.prefix.start(app_id, namespace, name),
                 // As in the embedded store. That of `state` may lack the namespace.
-                actor_prefix: format!("{}{KEY_SEPARATOR}", self.assembly.typed_storage_name()),
+                actor_prefix: format!("{}{KEY_SEPARATOR}", self.assembly.storage_name()),
             };
             let is_decided = Scoping::applies_to(built, name).is_ok();
             let actor_prefix =

@@ -274,8 +274,8 @@ impl Store {
     /// Shows the trusted roots of a host that has joined a remote authority.
     async fn show_joined(&self, format: OutputFormat) -> Outcome {
         let joined = Enrolments::new(self.space.clone(), self.seal.clone()).all().await;
-        let joined =
-            joined.map_err(|error| Failure::new("OUTR-0034", Exit::Failed, error.to_string()))?;
+        let unreadable = |cause: String| Failure::new("OUTR-0034", Exit::Failed, cause);
+        let joined = joined.map_err(|error| unreadable(error.to_string()))?;
         if joined.is_empty() {
             return Err(source_failed(AuthorityError::Absent));
         }

@@ -11,7 +11,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-pub use errors::TemplateError;
+pub use errors::{EvaluationFailure, TemplateError, ValueError};
 pub use options::{Flow, Options, Overlap, Rate, SchedulePolicy};
 pub use template::{Expression, Template};
 

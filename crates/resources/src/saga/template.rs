@@ -2,7 +2,7 @@
 //!
 //! An expression that only selects a part of a variable passes it on unchanged, with all digits of its numbers.
 
-use super::TemplateError;
+use super::errors::{EvaluationFailure, TemplateError, ValueError};
 use crate::{json::Json, spellings::url};
 use outrigger_conditions::{Condition, ConditionError, Subject};
 use serde::{Deserialize, Serialize};
@@ -88,18 +88,16 @@ impl Expression {
         Ok(Self { text: text.to_owned(), form })
     }
 
-    fn value(&self, scope: &Json) -> Result<Json, String> {
+    fn value(&self, scope: &Json) -> Result<Json, ValueError> {
         let result = match &self.form {
-            Form::Cel(_) if self.orders_long_integer(scope) => {
-                Err("an integer of more than 64 bits has no order; compare its double(...)"
-                    .to_owned())
-            }
+            Form::Cel(_) if self.orders_long_integer(scope) => Err(EvaluationFailure::LongInteger),
             Form::Cel(rule) => {
-                rule.value(&Subject::new(&scope.to_value(&mut for_cel))).map(Json::from)
+                let document = scope.to_value(&mut for_cel);
+                rule.value(&Subject::new(&document)).map(Json::from).map_err(EvaluationFailure::Cel)
             }
             Form::Selection(names) => select(scope, names).cloned(),
         };
-        result.map_err(|why| format!("`{}` cannot be evaluated: {why:.300}", self.text))
+        result.map_err(|cause| ValueError::Failed { expression: self.text.clone(), cause })
     }
 
     /// Whether an operand of `<` or `>` selects an integer that CEL gets as a text, and would put in alphabetical order.
@@ -117,14 +115,19 @@ impl Expression {
     }
 }
 
-fn select<'a>(scope: &'a Json, names: &[String]) -> Result<&'a Json, String> {
+fn select<'a>(scope: &'a Json, names: &[String]) -> Result<&'a Json, EvaluationFailure> {
     names.iter().try_fold(scope, |value, name| {
         let member = match value {
             Json::Object(members) => members.get(name),
             Json::Array(items) => name.parse().ok().and_then(|at: usize| items.get(at)),
-            _ => return Err(format!("{:.40} has no member {name}", value.to_string())),
+            _ => {
+                return Err(EvaluationFailure::NoMembers {
+                    value: value.to_string(),
+                    name: name.clone(),
+                });
+            }
         };
-        member.ok_or_else(|| format!("there is no member {name}"))
+        member.ok_or_else(|| EvaluationFailure::MissingMember(name.clone()))
     })
 }
 
@@ -209,8 +212,8 @@ impl Template {
     /// Its value, where the variables are the members of `scope`.
     ///
     /// # Errors
-    /// A message that names the expression that has failed.
-    pub fn value(&self, scope: &Json) -> Result<Json, String> {
+    /// [`ValueError::Failed`] for the first expression that fails.
+    pub fn value(&self, scope: &Json) -> Result<Json, ValueError> {
         Ok(match self {
             Self::Literal(value) => value.clone().into(),
             Self::Value(expression) => expression.value(scope)?,
@@ -224,7 +227,7 @@ impl Template {
             Self::Map(members) => {
                 let members =
                     members.iter().map(|(name, member)| Ok((name.clone(), member.value(scope)?)));
-                Json::Object(members.collect::<Result<_, String>>()?)
+                Json::Object(members.collect::<Result<_, ValueError>>()?)
             }
         })
     }
@@ -233,10 +236,10 @@ impl Template {
     ///
     /// # Errors
     /// As [`Template::value`], and for null.
-    pub fn text(&self, scope: &Json) -> Result<String, String> {
+    pub fn text(&self, scope: &Json) -> Result<String, ValueError> {
         match (self.value(scope)?, self) {
             (value, Self::Value(expression)) if value.is_null() => {
-                Err(format!("`{}` is null", expression.text))
+                Err(ValueError::Null { expression: expression.text.clone() })
             }
             (value, _) => Ok(value.into_text()),
         }
@@ -246,17 +249,17 @@ impl Template {
     ///
     /// # Errors
     /// As [`Template::text`], and for a segment that would change the path.
-    pub fn path(&self, scope: &Json) -> Result<String, String> {
+    pub fn path(&self, scope: &Json) -> Result<String, ValueError> {
         let parts = if let Self::Text(parts) = self { parts } else { std::slice::from_ref(self) };
         parts.iter().try_fold(String::new(), |path, part| {
             let text = part.text(scope)?;
             let encoded = match part {
                 Self::Value(_) if path.contains('?') => url::query_value(&text),
                 Self::Value(expression) if ["", ".", ".."].contains(&&*text) => {
-                    return Err(format!(
-                        "`{}` is {text:?}, which cannot be a part of a path",
-                        expression.text
-                    ));
+                    return Err(ValueError::NotASegment {
+                        expression: expression.text.clone(),
+                        text,
+                    });
                 }
                 Self::Value(_) => url::segment(&text),
                 _ => url::legal(&text),
@@ -269,10 +272,13 @@ impl Template {
     ///
     /// # Errors
     /// As [`Template::value`], and if it is neither true nor false.
-    pub fn holds(&self, scope: &Json) -> Result<bool, String> {
+    pub fn holds(&self, scope: &Json) -> Result<bool, ValueError> {
         match self.value(scope)? {
             Json::Plain(Value::Bool(holds)) => Ok(holds),
-            other => Err(format!("`{self}` is {:.40}, not true or false", other.to_string())),
+            other => Err(ValueError::NotABoolean {
+                condition: self.to_string(),
+                value: other.to_string(),
+            }),
         }
     }
 }

@@ -54,7 +54,12 @@ fn templates_keep_digits_and_text_stays_text() {
     let Target::Call { path, .. } = &action.target else { panic!() };
     assert_eq!(path.path(&scope("a/b?c&d")).unwrap(), "/orders/a%2Fb%3Fc&d?note=a%2Fb%3Fc%26d");
     assert!(path.path(&scope("..")).is_err());
-    assert!(path.path(&Json::or_text(b"{\"input\": {}}")).unwrap_err().contains("no member id"));
+    assert!(
+        path.path(&Json::or_text(b"{\"input\": {}}"))
+            .unwrap_err()
+            .to_string()
+            .contains("no member id")
+    );
 }
 
 #[test]

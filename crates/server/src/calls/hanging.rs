@@ -30,7 +30,7 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    by_callee(calls(host), &host.typed_storage_name(), host.world.wall())
+    by_callee(calls(host), &host.storage_name(), host.world.wall())
 }
 
 fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedProblem> {

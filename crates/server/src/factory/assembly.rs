@@ -4,7 +4,7 @@ use super::{Backend, unusable};
 use crate::{ComponentPolicy, Components};
 use http::Extensions;
 use outrigger_command::failure::Failure;
-use outrigger_kernel::{AppName, World, non_default_namespace};
+use outrigger_kernel::{StorageName, World, non_default_namespace};
 use outrigger_keyspace::Space;
 use outrigger_resilience::Policy;
 use outrigger_resources::{Component, ComponentBlock, Direction, Issue, Severity};
@@ -125,14 +125,8 @@ impl<'a> Assembly<'a> {
 
     /// The name under which the app's data is stored.
     #[must_use]
-    pub fn typed_storage_name(&self) -> outrigger_kernel::StorageName {
-        outrigger_kernel::StorageName::new(self.namespace, self.app_id)
-    }
-
-    /// The same as text.
-    #[must_use]
-    pub fn storage_name(&self) -> String {
-        AppName::new(self.namespace, self.app_id).storage_name()
+    pub fn storage_name(&self) -> StorageName {
+        StorageName::new(self.namespace, self.app_id)
     }
 
     /// The resiliency policy of the component `name`, with a fresh state.

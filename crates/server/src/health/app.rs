@@ -51,7 +51,7 @@ fn history_of(host: &Host) -> MutexGuard<'_, ProbeHistory> {
 
 /// The problem of an app that keeps ending, does not listen, fails its health check, or says that it is not ready.
 pub(super) fn problem(host: &Host) -> Option<ListedProblem> {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let history = history_of(host);
     let is_long_ago = |time: &Wall| host.world.wall().since(*time) >= START_WITHIN;
     let of = |severity, what: &str| {

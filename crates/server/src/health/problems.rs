@@ -8,7 +8,7 @@ use crate::{
 
 /// The outages of the app and of its process, and the nodes that fail.
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let id = &host.app_id;
     let unavailable =
         host.outages().troubles(id).into_iter().filter(|outage| outage.state == State::Unavailable);

@@ -36,7 +36,7 @@ impl InboxCall {
     #[must_use]
     pub fn named_by(host: &Host, id: &str) -> Option<Self> {
         let decoded = URL_SAFE_NO_PAD.decode(id.strip_prefix(PREFIX)?).ok()?;
-        Some(Self { entry: entry_key(&host.typed_storage_name(), decoded.get(..DIGEST_BYTES)?) })
+        Some(Self { entry: entry_key(&host.storage_name(), decoded.get(..DIGEST_BYTES)?) })
     }
 
     /// For how long the call can be retried, and its id must be remembered at least.

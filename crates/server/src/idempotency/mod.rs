@@ -165,7 +165,7 @@ fn request(
         let key = key_in(headers, name)
             .map_err(|why| refusal(host, &catalogue::IDEMPOTENCY_KEY, why.to_string()))?;
         Ok::<_, Fault>(key.map(|key| {
-            entry_key(&host.typed_storage_name(), &digest(scope.iter().copied().chain([key])))
+            entry_key(&host.storage_name(), &digest(scope.iter().copied().chain([key])))
         }))
     };
     let Some(key) = entry(names::IDEMPOTENCY_KEY)? else { return Ok(None) };

@@ -25,7 +25,7 @@ pub fn running_apps(host: &Arc<Host>) -> BTreeSet<String> {
     let others = other_processes(host);
     let elsewhere =
         others.iter().filter(|node| !node.is_silent()).flat_map(|node| node.app_names());
-    elsewhere.chain(local_hosts(host).iter().map(|host| host.typed_storage_name().into())).collect()
+    elsewhere.chain(local_hosts(host).iter().map(|host| host.storage_name().into())).collect()
 }
 
 /// The apps that have rows in `table`, whose keys begin with the part that `app_of` returns. It reads one row of each.

@@ -20,7 +20,7 @@ const CLOCK_ERROR_MAX: Duration = Duration::from_secs(1);
 impl ListedProblem {
     /// The problem of a resource that needs the app's port. It is a warning, since the resource may be meant for other apps.
     pub fn without_port(kind: &str, host: &Host, what: String) -> Self {
-        Self::new(Severity::Warning, kind, &host.typed_storage_name(), what)
+        Self::new(Severity::Warning, kind, &host.storage_name(), what)
             .cause(NO_PORT)
             .next("outrigger list")
     }
@@ -44,7 +44,7 @@ fn reported(host: &Host) -> &Tracker<ListedProblem> {
 
 pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     let mut problems = health::problems(host);
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     problems.extend(wrong_clock(host));
     problems.extend(versions::unfinished_upgrade(versions::registered(host)));
     problems.extend(hanging::problems(host));
@@ -98,7 +98,7 @@ fn wrong_clock(host: &Host) -> Option<ListedProblem> {
     );
     let cause = "Outrigger goes by the store's time: synchronise the host with NTP, or if its clock is right, check the store's";
     Some(
-        ListedProblem::new(Severity::Warning, "clock-wrong", &host.typed_storage_name(), what)
+        ListedProblem::new(Severity::Warning, "clock-wrong", &host.storage_name(), what)
             .cause(cause)
             .next("outrigger clock show"),
     )

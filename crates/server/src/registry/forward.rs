@@ -29,8 +29,7 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn serve_forwarded(hosts: &[Arc<Host>], request: ForwardedRequest) -> ForwardedResponse {
     let ForwardedRequest { app, method, uri, body } = request;
     let app = StorageName::from_text(app);
-    let Some(host) = hosts.iter().find(|host| app.is_empty() || host.typed_storage_name() == app)
-    else {
+    let Some(host) = hosts.iter().find(|host| app.is_empty() || host.storage_name() == app) else {
         return ForwardedResponse::refusal(&no_runtime(&app, "none is running"));
     };
     let built = Request::builder().method(method.as_str()).uri(uri);
@@ -51,7 +50,7 @@ pub async fn forward(
     let is_for_any_app = app.is_empty();
     let local = local_hosts(host);
     let mut others = other_processes(host);
-    let is_local = is_for_any_app || local.iter().any(|host| host.typed_storage_name() == app);
+    let is_local = is_for_any_app || local.iter().any(|host| host.storage_name() == app);
     others.retain(|node| {
         (is_for_any_app || node.has_app(&app)) && process.is_none_or(|id| node.instance.id == id)
     });

@@ -112,8 +112,8 @@ impl Invariant for Ends {
 
     async fn conclude(self: Arc<Self>, observer: Member) {
         let expected: usize = self.forms.iter().map(|(.., activities)| activities).sum();
-        let applied = locked(&self.activity_log.applied).len();
-        let runs = *locked(&self.activity_log.runs);
+        let applied = self.activity_log.applied.lock().len();
+        let runs = *self.activity_log.runs.lock();
         if applied != expected {
             observer.broken(format!("{applied} activities were applied, not {expected}"));
         }

@@ -1,6 +1,6 @@
-//! What counts as a circle, and how the list of tolerated ones is kept.
+//! What counts as a circle.
 
-use super::{LIST, LIST_HEAD, check, find, line, shrunk_list};
+use super::{check, find, title};
 use crate::tree::Tree;
 
 /// The circles of a crate in which `b` depends on `a`, with more code in its root, in `a` and in `b`.
@@ -11,11 +11,7 @@ fn circles(root: &str, a: &str, b: &str) -> Vec<String> {
         ("crates/k/src/b/mod.rs", &format!("use crate::a::A; pub struct B; pub mod deep; {b}")),
         ("crates/k/src/b/deep.rs", "pub fn deep() {}"),
     ]);
-    let found = find(&tree, &[]);
-    found
-        .iter()
-        .map(|circle| line(&circle.parent, circle.members.iter().map(String::as_str)))
-        .collect()
+    find(&tree).iter().map(title).collect()
 }
 
 #[test]
@@ -83,45 +79,24 @@ fn a_method_belongs_to_the_module_of_its_impl() {
 }
 
 /// A crate whose module `p` has the children `a` to `d`, with dependencies such as `"ab"` for that of `a` on `b`.
-fn tree(edges: &[&str], list: &str) -> Tree {
+fn tree(edges: &[&str]) -> Tree {
     let module = |name: &str| {
         let targets = edges.iter().filter_map(|edge| edge.strip_prefix(name));
         let imports = Vec::from_iter(targets.map(|to| format!("use super::{to}::Item as _;")));
         format!("mod {name} {{ {} }}", imports.join(" "))
     };
     let parent = ["a", "b", "c", "d"].map(module).join("\n");
-    Tree::of(&[("crates/k/src/lib.rs", "mod p;"), ("crates/k/src/p.rs", &parent), (LIST, list)])
+    Tree::of(&[("crates/k/src/lib.rs", "mod p;"), ("crates/k/src/p.rs", &parent)])
 }
 
 #[test]
-fn a_listed_circle_passes() {
-    assert!(check(&tree(&["ab", "bc", "ca", "da"], "# Head: words\nk::p: a b c\n")).is_empty());
-}
+fn a_circle_is_refused_with_the_imports_that_form_it() {
+    assert!(check(&tree(&["ab", "bc", "da"])).is_empty());
 
-#[test]
-fn a_circle_that_is_new_or_has_grown_is_refused_with_the_imports_that_close_it() {
-    assert_eq!(check(&tree(&["ab", "ba"], "")).len(), 1);
-    let joined = tree(&["ab", "ba", "cd", "dc", "bc", "da"], "k::p: a b\nk::p: c d\n");
-    let [finding] = &check(&joined)[..] else { panic!("one finding is expected") };
-    assert!(finding.contains("k::p: a b c d"), "{finding}");
+    let [finding] = &check(&tree(&["ab", "bc", "ca", "da"]))[..] else {
+        panic!("one finding is expected")
+    };
+    assert!(finding.contains("k::p: a b c\n"), "{finding}");
     assert!(finding.contains("crates/k/src/p.rs:2 super::c::Item"), "{finding}");
-    assert!(finding.contains("d -> a") && !finding.contains("a -> b"), "{finding}");
-}
-
-#[test]
-fn the_list_follows_a_circle_that_shrinks_but_not_one_that_grows() {
-    for (edges, before, after) in [
-        (&["ab"][..], "k::p: a b\n", ""),
-        (&["ab", "ba"], "k::p: a b c\n", "k::p: a b\n"),
-        (&["ab", "ba", "cd", "dc"], "k::p: a b c d\n", "k::p: a b\nk::p: c d\n"),
-        (&["ab", "bd", "da"], "k::p: a b c\n", "k::p: a b\n"),
-        (&["cd", "dc"], "k::p: a b\n", ""),
-    ] {
-        let tree = tree(edges, before);
-        assert!(
-            check(&tree).iter().any(|finding| finding.contains("has shrunk or gone")),
-            "{edges:?}"
-        );
-        assert_eq!(shrunk_list(&tree), format!("{LIST_HEAD}{after}"));
-    }
+    assert!(finding.contains("c -> a") && !finding.contains("d -> a"), "{finding}");
 }

@@ -35,7 +35,7 @@ pub(super) async fn stored_types(
 }
 
 pub(crate) fn hanging_turns(host: &Host, service: &Service) -> Vec<ListedProblem> {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let now = host.world.wall();
     let mut problems = Vec::new();
     for (actor_type, report) in service.reports(INSPECTED_MAX.rows) {

@@ -54,7 +54,7 @@ impl Factory for BindingFactory {
 fn cron(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Binding, Failure> {
     let Spec { name, ref settings, .. } = *spec;
     let space = assembly.runtime.space(Backend::Engine)?;
-    let jobs = Jobs::of_binding(space, &assembly.typed_storage_name(), name);
+    let jobs = Jobs::of_binding(space, &assembly.storage_name(), name);
     let cron = Cron::new(jobs, name, settings.required("schedule")?, assembly.world())
         .map_err(|why| settings.malformed("schedule", &format!("a schedule ({why})")))?;
     let is_added =

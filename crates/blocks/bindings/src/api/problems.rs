@@ -74,7 +74,7 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let hanging = hanging(calls(host), &host.typed_storage_name(), host.world.wall());
+    let hanging = hanging(calls(host), &host.storage_name(), host.world.wall());
     [failing(host), stalled(host), without_port(host), hanging].concat()
 }
 
@@ -93,7 +93,7 @@ fn without_port(host: &Host) -> Vec<ListedProblem> {
 }
 
 fn stalled(host: &Host) -> Vec<ListedProblem> {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let problem = |(name, streak): (&String, &Streak)| {
         let (since, cause) = streak.lasting(host.world.wall())?;
         let what = format!("events of the binding {name} do not get through");
@@ -125,7 +125,7 @@ fn failing(host: &Host) -> Vec<ListedProblem> {
         ListedProblem::new(
             Severity::Error,
             "binding-failing",
-            &host.typed_storage_name(),
+            &host.storage_name(),
             format!("the app keeps failing the events of the binding {name}"),
         )
         .since(failing.since)

@@ -26,7 +26,7 @@ use crate::{
     writes::referrers,
 };
 use bytes::Bytes;
-use outrigger_kernel::{Deadline, Wall, whole_millis};
+use outrigger_kernel::{Deadline, StorageName, Wall, whole_millis};
 use outrigger_keyspace::{KeyRange, Level, Record, Stamp, TransactError, Tx, Write};
 use outrigger_work::{Limit, Scan};
 use std::{
@@ -304,7 +304,10 @@ impl Broker {
             return Ok(false);
         };
         let is_renamed = !claim.is_auxiliary
-            && self.component_groups.of(&claim.app).is_some_and(|now| now != group);
+            && self
+                .component_groups
+                .of(&StorageName::from_text(claim.app))
+                .is_some_and(|now| now != group);
         Ok(is_renamed
             && self.dispatchers.counters(topic, group).is_none()
             && !is_answered(self.space(), &keys).await?)

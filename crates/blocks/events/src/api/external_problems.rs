@@ -23,7 +23,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         .collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
         if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
-            let app = host.typed_storage_name();
+            let app = host.storage_name();
             let problem = if subscriptions.is_closed_to_gateway() {
                 let what = "the app gets no requests from the gateway until it lists its subscriptions, or responds with 404 if it has none";
                 ListedProblem::new(Severity::Error, "closed-to-gateway", &app, what)
@@ -39,7 +39,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         }
         problems.extend(subscriptions.refusals().iter().map(
             |((pubsub, topic), (since, cause))| {
-                unread(&host.typed_storage_name(), (pubsub, topic), (*since, cause))
+                unread(&host.storage_name(), (pubsub, topic), (*since, cause))
             },
         ));
     }

@@ -62,9 +62,9 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
     }
     let former = if is_embedded {
-        Former { name, app: Some(assembly.typed_storage_name()) }
+        Former { name, app: Some(assembly.storage_name()) }
     } else {
-        Former { name: format!("{}/{name}", assembly.typed_storage_name()), app: None }
+        Former { name: format!("{}/{name}", assembly.storage_name()), app: None }
     };
     assembly
         .built

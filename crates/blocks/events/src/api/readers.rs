@@ -46,7 +46,7 @@ impl Readers {
                 if let AnyBroker::Embedded(broker) = &component.broker {
                     local.push(LocalReader {
                         broker: Arc::clone(broker),
-                        app: host.typed_storage_name(),
+                        app: host.storage_name(),
                         group: component.consumer_group.clone(),
                     });
                 }

@@ -185,7 +185,7 @@ impl Wait {
 
     fn report(&self, cause: &str) -> Option<Reported> {
         let host = self.host.upgrade()?;
-        let app = host.typed_storage_name();
+        let app = host.storage_name();
         let what =
             format!("outbox events and delayed events for {} wait for subscribers", self.pubsub);
         let problem = ListedProblem::new(Severity::Warning, "awaiting-subscribers", &app, what);
@@ -212,7 +212,7 @@ fn ask_other_instances(
 ) -> FuturesUnordered<BoxFuture<'static, bool>> {
     let Some(registry) = host.registry.get() else { return FuturesUnordered::new() };
     let request = ForwardedRequest {
-        app: host.typed_storage_name().into(),
+        app: host.storage_name().into(),
         method: "GET".to_owned(),
         uri: "/v1.0/metadata".to_owned(),
         ..ForwardedRequest::default()

@@ -253,7 +253,7 @@ impl Relay {
                 work_by_store.insert(store.to_owned(), Work::Due(oldest));
             } else if Delayed::new(space.clone(), &broker).has_messages().await? {
                 // The apps that have a store of this name share these.
-                found.entry(store.to_owned()).or_insert(Work::OfOtherApps);
+                work_by_store.entry(store.to_owned()).or_insert(Work::OfOtherApps);
             }
         }
         Ok(work_by_store)

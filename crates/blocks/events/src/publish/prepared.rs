@@ -147,7 +147,7 @@ impl PreparedPublish {
 
 #[cfg(test)]
 mod tests {
-    use super::{PreparedPublish, check_name};
+    use super::{PreparedPublish, PublishTime, check_name};
     use crate::{
         error::{IllegalName, PublishError},
         limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},

@@ -18,8 +18,8 @@ pub(crate) enum PolicyError {
     Middleware(SetupError),
     /// The document of `openapi` cannot be loaded.
     #[error("{0}")]
-    Contract(String),
+    Contract(outrigger_contracts::DocumentError),
     /// The file of `grpcJson` cannot be loaded.
     #[error("{0}")]
-    Proto(String),
+    Proto(outrigger_transcoding::LoadError),
 }

@@ -102,7 +102,7 @@ impl Limiter {
             let (queue, waiting) = mpsc::channel(WAITING_MAX);
             let ledger = Ledger {
                 space: space.clone(),
-                gateway: host.typed_storage_name(),
+                gateway: host.storage_name(),
                 policy: self.policy.clone(),
                 limit: self.limit,
             };

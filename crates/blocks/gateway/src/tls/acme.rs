@@ -278,7 +278,7 @@ impl<'a> Renewal<'a> {
     }
 
     fn key(&self, name: &str) -> RowKey {
-        (self.host.typed_storage_name(), self.issuer.settings.directory.clone(), name.to_owned())
+        (self.host.storage_name(), self.issuer.settings.directory.clone(), name.to_owned())
     }
 
     async fn read<V: Record + Default>(

@@ -27,7 +27,7 @@ type AnnouncementRow = Row<(StorageName, Stamp), Announcement>;
 
 /// Takes part from the first announcement on, until `stop`.
 pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let range = ANNOUNCEMENTS.range(&(app.clone(),));
     let first = async {
         let mut changes = space.watch(range.clone());
@@ -112,12 +112,8 @@ async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
             continue;
         }
         let what = "the starts and ends of workflows are not announced";
-        let listed = ListedProblem::new(
-            Severity::Error,
-            "announcements-stuck",
-            &host.typed_storage_name(),
-            what,
-        );
+        let listed =
+            ListedProblem::new(Severity::Error, "announcements-stuck", &host.storage_name(), what);
         problem.get_or_insert_with(|| {
             report(&host, listed.since(host.world.wall()).cause(why).next("outrigger saga check"))
         });

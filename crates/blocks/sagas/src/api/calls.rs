@@ -140,7 +140,7 @@ fn saga_id(app_id: &str, attempt: &Attempt<'_>) -> String {
 }
 
 fn step(host: &Host, attempt: &Attempt<'_>, key: &[u8]) -> SagaStep {
-    SagaStep::new(&host.typed_storage_name(), saga_id(&host.app_id, attempt).as_bytes(), key)
+    SagaStep::new(&host.storage_name(), saga_id(&host.app_id, attempt).as_bytes(), key)
 }
 
 fn unavailable(fault: Fault) -> Failure {

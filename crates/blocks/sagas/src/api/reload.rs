@@ -138,7 +138,7 @@ async fn record_names(host: Arc<Host>, space: Space) {
     // Each attempt takes the current documents, so that the reloads during an outage cannot be recorded in the wrong order.
     let record = || async {
         let components = host.components.load_full();
-        Names::record(&space, &host.typed_storage_name(), &components.workflows).await
+        Names::record(&space, &host.storage_name(), &components.workflows).await
     };
     let recorded = until_done(&*host.world, "sagas", record).await;
     for (name, entry) in &recorded.entries {
@@ -173,12 +173,8 @@ async fn until_named(host: &Arc<Host>, name: &str) {
         let what = format!("the triggers of {name} do not run beside {rival}");
         let cause = Conflict::Shared(name.to_owned(), rival.to_owned()).to_string();
         tracing::warn!(app_id = &*host.app_id, "{what}: {cause}");
-        let listed = ListedProblem::new(
-            Severity::Error,
-            "trigger-not-served",
-            &host.typed_storage_name(),
-            what,
-        );
+        let listed =
+            ListedProblem::new(Severity::Error, "trigger-not-served", &host.storage_name(), what);
         let _problem = report(host, listed.since(host.world.wall()).cause(cause));
         // The sender lives as long as the host.
         names.changed().await.unwrap_or_default();

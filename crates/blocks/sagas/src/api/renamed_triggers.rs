@@ -85,7 +85,7 @@ pub enum Hazard {
 /// If the store cannot be read.
 pub async fn find(host: &Host, components: &Components) -> Result<Vec<RenamedTrigger>, StoreFault> {
     let Some(Store(space)) = host.part().get() else { return Ok(Vec::new()) };
-    find_in(space, &host.typed_storage_name(), &host.app_id, components).await
+    find_in(space, &host.storage_name(), &host.app_id, components).await
 }
 
 /// Like [`find`], for an app that need not have a host yet.

@@ -63,7 +63,7 @@ async fn is_same(host: &Host, name: &str, other: &str) -> Result<bool, Fault> {
     }
     let Some(duties) = Duties::of(host) else { return Ok(false) };
     // Only the store knows a name that another runtime has just introduced.
-    let names = Names::read(duties.sagas.space(), &host.typed_storage_name()).await;
+    let names = Names::read(duties.sagas.space(), &host.storage_name()).await;
     let names = names.map_err(|error| api::fault(&SAGA, &WorkflowError::from(error)))?;
     Ok(names.first(name) == names.first(other))
 }

@@ -94,7 +94,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                     let listed = ListedProblem::new(
                         Severity::Error,
                         "trigger-not-served",
-                        &host.typed_storage_name(),
+                        &host.storage_name(),
                         what,
                     );
                     let listed = listed.since(host.world.wall()).cause(why.clone());
@@ -295,7 +295,7 @@ impl Reader {
         {
             Ok(true) => {}
             Ok(false) => return Verdict::Ack,
-            Err(why) => return unusable(why),
+            Err(why) => return unusable(why.to_string()),
         }
         // With an `id` of its own, the trigger decides which events are the same.
         let identity = EventIdentity::of(&event);
@@ -316,7 +316,7 @@ impl Reader {
                 return unusable("the id of the instance is empty".to_owned());
             }
             Ok(both) => both,
-            Err(why) => return unusable(why),
+            Err(why) => return unusable(why.to_string()),
         };
         let trace = Trace::from_event(
             &*host.world,

@@ -146,7 +146,7 @@ impl Walk<'_> {
             let result = match reply_when.as_ref().map_or(Ok(true), |when| when.holds(&scope)) {
                 Ok(true) => judged(fails_if, || scope, output),
                 Ok(false) => continue,
-                Err(why) => Err(Failure(FailureKind::Unknown, why)),
+                Err(why) => Err(Failure(FailureKind::Unknown, why.to_string())),
             };
             let position = position.max(reply.position);
             let at_us = at_us.max(reply.at_us);

@@ -34,6 +34,7 @@ use outrigger_resources::{
 use outrigger_server::{clock, names};
 use serde_json::json;
 use state::{Compensable, NEVER_US, Progress, Setback, Walk, in_micros};
+use std::fmt::Display;
 use std::time::Duration;
 
 /// How long a step waits for keys that another saga has marked, by default.
@@ -261,17 +262,21 @@ impl<'a> Walk<'a> {
     }
 
     fn sleep(&mut self, name: &str, time: &Template, place: Place<'_>) -> Progress {
-        let end_us = time.text(&self.scopes[place.scope]).and_then(|text| {
-            let after =
-                spellings::duration(&text).map(|delay| self.facts.now_us + in_micros(delay)).ok();
-            let at = after.or_else(|| Some(clock::instant(&text)?.0.saturating_mul(1_000)));
-            at.ok_or_else(|| format!("{text:.100} is neither a duration nor a time with its zone"))
-        });
-        let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
-        let due_us = match end_us {
-            Ok(end_us) => self.timer(name, end_us.min(limit_us), None),
+        let text = match time.text(&self.scopes[place.scope]) {
+            Ok(text) => text,
             Err(why) => return self.invalid(name, place, &why),
         };
+        let end_us = if let Ok(delay) = spellings::duration(&text) {
+            self.facts.now_us + in_micros(delay)
+        } else if let Some(instant) = clock::instant(&text) {
+            instant.0.saturating_mul(1_000)
+        } else {
+            let why = format!("{text:.100} is neither a duration nor a time with its zone");
+            return self.invalid(name, place, &why);
+        };
+
+        let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
+        let due_us = self.timer(name, end_us.min(limit_us), None);
         match self.fired(name) {
             Some(position) if due_us < limit_us => self.done(name, position, Json::NULL),
             Some(position) => self.fail(position, format!("the step {name} has timed out")),
@@ -339,8 +344,8 @@ impl<'a> Walk<'a> {
     }
 
     /// Fails like an action, because an expression has no value.
-    fn invalid(&mut self, name: &str, place: Place<'_>, why: &str) -> Progress {
-        self.act(&self.plain(name, place), &|_| Err(InvalidWork::Expression(why.to_owned()))).0
+    fn invalid(&mut self, name: &str, place: Place<'_>, why: &dyn Display) -> Progress {
+        self.act(&self.plain(name, place), &|_| Err(InvalidWork::Expression(why.to_string()))).0
     }
 
     fn compensate(&mut self, setback: Setback) {

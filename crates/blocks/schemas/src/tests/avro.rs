@@ -86,7 +86,7 @@ fn names_are_found_in_references_however_they_are_spelled() {
     let order = order.unwrap();
     let payload = |currency| json!({ "f0": { "f0": "EUR" }, "f1": { "f0": "EUR" }, "f2": "EUR", "f3": { "f0": { "f0": currency } } });
     assert_eq!(order.check(&payload("EUR")), Ok(()));
-    let why = order.check(&payload("XXX")).unwrap_err();
+    let why = order.check(&payload("XXX")).unwrap_err().to_string();
     assert_eq!(why, "the value is not of type shop.Currency at /f3/f0/f0");
 }
 

@@ -8,7 +8,7 @@ use outrigger_server::{
 };
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let problem = |store: &StateComponent| {
         let name = &store.name;
         let outbox = store.outbox.as_ref()?;

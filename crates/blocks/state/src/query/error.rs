@@ -7,9 +7,11 @@ use super::{CONDITIONS_MAX, SORT_KEYS_MAX};
 pub(crate) enum QueryError {
     #[error("it is larger than 1 MiB")]
     TooLarge,
-    /// It is not JSON, or has an unknown field.
+    /// It is not JSON.
     #[error("{0}")]
     Json(String),
+    #[error(transparent)]
+    UnknownField(#[from] outrigger_server::http::json::UnknownField),
     #[error("{what} is an object with {fields}")]
     NotAnObject { what: &'static str, fields: String },
     #[error("sort is a list of at most {SORT_KEYS_MAX} objects with key and order")]

@@ -133,7 +133,7 @@ fn fields<const N: usize>(
     for (name, value) in members {
         match names.iter().position(|known| known.eq_ignore_ascii_case(&name)) {
             Some(at) => found[at] = value,
-            None => check_unknown_field(&name, &names, &[&[]]).map_err(QueryError::Json)?,
+            None => check_unknown_field(&name, &names, &[&[]])?,
         }
     }
     Ok(found)

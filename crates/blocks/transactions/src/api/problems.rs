@@ -52,7 +52,7 @@ pub(crate) fn foreign_branches(host: &Host) -> Vec<ListedProblem> {
     let Some(coordinator) = host.part::<Coordinator>().get() else { return Vec::new() };
     let problem = |(binding, branch): &(String, String)| {
         let what = format!("{branch} is prepared in {binding}, and this store has no record of it");
-        ListedProblem::new(Severity::Error, "transaction-in-doubt", &host.typed_storage_name(), what)
+        ListedProblem::new(Severity::Error, "transaction-in-doubt", &host.storage_name(), what)
             .cause("the store is a copy or was restored: unless the original still runs, commit it or roll it back by hand")
             .next("outrigger transaction list")
     };

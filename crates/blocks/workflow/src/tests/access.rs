@@ -69,6 +69,13 @@ async fn the_policy_covers_what_a_workflow_sends_to_an_extension() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_names_an_extension_gets_its_app() {
+    let setup = Setup::new();
+    let theirs = setup.app("shop").for_app(Some("pay:sagas")).unwrap();
+    assert_eq!(theirs.name().as_str(), "pay");
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_request_needs_its_own_operation() {
     let setup = Setup::new();
     let pay = setup.app("pay");

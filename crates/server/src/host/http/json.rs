@@ -107,9 +107,21 @@ pub fn object_schema(description: &str, fields: Vec<(&str, &str, Schema)>) -> Sc
     json_schema!({ "type": "object", "description": description.trim(), "properties": properties })
 }
 
-/// Checks that a field which is not in `fields` may be ignored: it is in `ignored`, or there is no such list. The error
-/// suggests a known field.
-pub fn check_unknown_field(name: &str, fields: &[&str], ignored: &[&[&str]]) -> Result<(), String> {
+/// A field that a request does not have.
+#[derive(Debug, thiserror::Error)]
+#[error("unknown field {name:?}: {hint}")]
+pub struct UnknownField {
+    name: String,
+    /// What may have been meant.
+    hint: String,
+}
+
+/// Checks that a field which is not in `fields` may be ignored: it is in `ignored`, or there is no such list.
+pub fn check_unknown_field(
+    name: &str,
+    fields: &[&str],
+    ignored: &[&[&str]],
+) -> Result<(), UnknownField> {
     let is_ignored = |list: &&[&str]| list.iter().any(|field| field.eq_ignore_ascii_case(name));
     if ignored.is_empty() || ignored.iter().any(is_ignored) {
         return Ok(());
@@ -121,7 +133,7 @@ pub fn check_unknown_field(name: &str, fields: &[&str], ignored: &[&[&str]]) -> 
         }
         None => format!("there are {}", fields.join(", ")),
     };
-    Err(format!("unknown field {name:?}: {hint}"))
+    Err(UnknownField { name: name.to_owned(), hint })
 }
 
 /// Metadata: strings by name. Numbers and booleans are converted to strings.

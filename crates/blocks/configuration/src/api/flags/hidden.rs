@@ -29,7 +29,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         return Vec::new();
     };
     let used = &used.name;
-    let app = host.typed_storage_name();
+    let app = host.storage_name();
     let problem = |hidden: &str| {
         let what = format!("the app does not find the feature flags of the component {hidden}");
         let cause = format!(

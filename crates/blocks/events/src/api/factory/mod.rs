@@ -90,7 +90,7 @@ impl Factory for PubsubFactory {
             (in_flight, retention::embedded_broker(assembly, spec, group)?.into())
         };
         let pubsub = PubsubComponent {
-            app: assembly.typed_storage_name(),
+            app: assembly.storage_name(),
             name: name.into(),
             scopes: settings.topic_scopes()?,
             streams,

@@ -42,7 +42,7 @@ pub(super) fn embedded_broker(
     let broker = brokers.open(spec.backend, spec.name)?;
     let change = BrokerChange {
         broker: Arc::clone(&broker),
-        app: assembly.typed_storage_name(),
+        app: assembly.storage_name(),
         group: group.to_owned(),
         is_temporary: spec
             .component
@@ -70,7 +70,7 @@ pub(super) fn keep_copies(
     let Some(copies) = broker.dead_letter_store() else { return Ok(()) };
     let change = BrokerChange {
         broker: Arc::clone(copies),
-        app: assembly.typed_storage_name(),
+        app: assembly.storage_name(),
         group: String::new(),
         is_temporary: false,
         handled: KeepHandled::default(),

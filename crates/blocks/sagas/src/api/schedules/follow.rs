@@ -239,7 +239,7 @@ impl Follower<'_> {
         };
         let scope = Json::from(json!({ "time": shown_time(time) }));
         let input = self.input.map_or(Ok(Json::NULL), |input| input.value(&scope));
-        let input = input.map_err(|why| problem(&why))?;
+        let input = input.map_err(|why| problem(&why.to_string()))?;
         let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
         let id = self.identity.instance_id(time);
         let started = start(host, &trace, (self.name, id), &input, Default::default()).await;

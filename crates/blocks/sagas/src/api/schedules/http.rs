@@ -199,16 +199,13 @@ fn store_fault(fault: StoreFault) -> Fault {
 /// The app's schedules, by name.
 async fn declared(host: &Host, app_id: &Parameter) -> Result<Vec<DeclaredSchedule>, Fault> {
     // Other routes of workflows reach the app that this names. Ignoring it would steer the wrong app's schedule.
-    if app_id
-        .get()
-        .is_some_and(|id| !["", &*host.app_id, &*host.typed_storage_name()].contains(&id))
-    {
+    if app_id.get().is_some_and(|id| !["", &*host.app_id, &*host.storage_name()].contains(&id)) {
         return Err(malformed("only the runtimes of an app know its schedules: ask one of them"));
     }
     let Some(duties) = Duties::of(host) else { return Ok(Vec::new()) };
     let space = duties.sagas.space();
     let components = host.components.load_full();
-    let names = Names::preview(space, &host.typed_storage_name(), &components.workflows).await;
+    let names = Names::preview(space, &host.storage_name(), &components.workflows).await;
     let names = names.map_err(store_fault)?;
     let mut schedules = Vec::new();
     for duty in duties.wanted(host) {

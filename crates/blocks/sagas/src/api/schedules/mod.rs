@@ -40,7 +40,7 @@ struct Identity {
 impl Identity {
     fn new(host: &Host, first_name: &str, suffix: &str) -> Self {
         Self {
-            app: host.typed_storage_name(),
+            app: host.storage_name(),
             first_name: first_name.to_owned(),
             suffix: suffix.to_owned(),
         }

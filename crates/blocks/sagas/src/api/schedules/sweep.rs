@@ -19,7 +19,7 @@ const ORPHANED_AFTER: Duration = Duration::from_secs(5);
 pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
     let Some(duties) = Duties::of(&host) else { return };
     let world = &*host.world;
-    let all = SCHEDULES.range(&(host.typed_storage_name(),));
+    let all = SCHEDULES.range(&(host.storage_name(),));
     let mut changes = space.watch(all.clone());
     let mut reloads = duties.versions.subscribe();
     loop {
@@ -32,8 +32,7 @@ pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
             // A rename may not be recorded yet.
             let components = host.components.load_full();
             let wanted = duties.wanted(&host);
-            let names =
-                Names::preview(&space, &host.typed_storage_name(), &components.workflows).await?;
+            let names = Names::preview(&space, &host.storage_name(), &components.workflows).await?;
             for duty in wanted {
                 if let Duty::Trigger { name, suffix, trigger, .. } = duty
                     && let Trigger::Schedule { schedule, .. } = *trigger

@@ -46,7 +46,7 @@ pub(super) async fn set(
     let asked = request.json().await?;
     for rules in [&asked.default_rules, &asked.override_rules] {
         if let Err(why) = refuse_rules(rules.as_ref()) {
-            return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42201, why));
+            return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42201, why.to_string()));
         }
     }
     let level = match asked.level.unwrap_or_default().parse::<Compatibility>() {

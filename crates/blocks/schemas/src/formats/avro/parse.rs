@@ -13,7 +13,7 @@ pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, Invali
             json_of(text).map_err(|cause| cause.within(format_args!("the reference {name}")))?,
         ))
     });
-    let others = others.collect::<Result<Vec<_>, String>>()?;
+    let others = others.collect::<Result<Vec<_>, InvalidSchema>>()?;
     let mut names = Names::default();
     names.declare(&own, "")?;
     for (_, other) in &others {

@@ -59,7 +59,7 @@ impl Factory for CacheFactory {
         // It goes on with the pending writes of the former name, so that reads see them and no flush replaces a newer write.
         let queue =
             adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |adopts| adopts.name);
-        let cache = read_settings(settings, store, (assembly.typed_storage_name(), queue))?;
+        let cache = read_settings(settings, store, (assembly.storage_name(), queue))?;
         let writes_back = cache.writes_back;
         let others =
             assembly.declared.iter().filter(|other| is_cache(other) && other.head.name != name);

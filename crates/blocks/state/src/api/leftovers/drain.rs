@@ -65,7 +65,7 @@ pub(crate) fn record_destinations(space: &Space, host: &Host, components: &Compo
         let value = Destination { pubsub: outbox.pubsub.clone(), topic: outbox.topic.clone() }
             .encode_record();
         Some(Write::Put {
-            key: DESTINATIONS.key(&(host.typed_storage_name(), name, place)),
+            key: DESTINATIONS.key(&(host.storage_name(), name, place)),
             value,
             expires_at: None,
         })
@@ -88,7 +88,7 @@ pub(crate) async fn drain(
     name: &str,
 ) -> Result<(), StoreFault> {
     space.until_released().await;
-    let range = DESTINATIONS.range(&(host.typed_storage_name(), name.to_owned()));
+    let range = DESTINATIONS.range(&(host.storage_name(), name.to_owned()));
     let rows = Scan::new(&*space.snapshot(Level::Linearizable).await?, &DESTINATIONS, range)
         .rows()
         .await?;

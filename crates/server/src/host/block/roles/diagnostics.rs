@@ -57,7 +57,7 @@ impl Apps {
             .filter(|node| !node.is_silent() && node.apps.iter().any(|app| !app.lacks_metrics));
         let mut except: BTreeSet<_> = answering.flat_map(|node| node.storage_names()).collect();
         for host in local_hosts(host) {
-            except.remove(&host.typed_storage_name());
+            except.remove(&host.storage_name());
         }
         Self { except }
     }
