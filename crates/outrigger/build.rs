@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let folder = clients.join(language);
         let list = folder.join("vendored.txt");
         println!("cargo::rerun-if-changed={}", list.display());
+
         let mut files = Vec::new();
         collect(&folder.join("template"), Path::new(""), &mut files)?;
         for path in fs::read_to_string(list)?.lines().filter(|line| !line.is_empty()) {
@@ -44,6 +45,7 @@ fn collect(source: &Path, place: &Path, files: &mut Vec<(PathBuf, PathBuf)>) -> 
         files.push((place.to_owned(), source.to_owned()));
         return Ok(());
     }
+
     for entry in fs::read_dir(source)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if !name.starts_with('.')

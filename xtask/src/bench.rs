@@ -22,6 +22,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     if arguments.iter().any(|argument| argument == "--check") {
         return check();
     }
+
     let needed = [
         ("redis-server", "redis-server"),
         ("etcd", "etcd-server"),
@@ -30,6 +31,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     ];
     tools::debian(&tools::absent(&needed))?;
     shell::run(&mut build())?;
+
     let (flags, names): (Vec<String>, Vec<String>) =
         arguments.iter().cloned().partition(|argument| argument == "--save");
     let others: Vec<String> = names.iter().filter(|name| *name != POLICIES).cloned().collect();
@@ -45,6 +47,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         if others.is_empty() || others.iter().any(|name| name == "gateway") {
             tools::traefik()?;
         }
+
         if others.is_empty() || others.iter().any(|name| name == "slow-readers") {
             tools::caddy()?;
         }
@@ -56,6 +59,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         }
         said.extend(shell::lines(&mut command)?);
     }
+
     if names.is_empty() || others.len() < names.len() {
         said.extend(policies()?);
     }

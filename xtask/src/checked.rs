@@ -165,6 +165,7 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     command.env("CFLAGS", "-g0 -O0");
     // Unoptimised, this second source of randomness would delay every start of the binary.
     command.env("AWS_LC_SYS_NO_JITTER_ENTROPY", "1");
+
     // Kafka's client needs OpenSSL, which takes two minutes to compile. The release build always has its own.
     if Path::new(OPENSSL_HEADER).exists() && shell::exists("pkg-config") {
         command.env("OPENSSL_NO_VENDOR", "1");

@@ -170,6 +170,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
     let outside =
         Outside(env::temp_dir().join(format!("outrigger-packages-{}", std::process::id())));
     pack(&binary, Some(crate::components::build()?.as_path()), &outside.folder("built")?)?;
+
     let mut tally = Tally::default();
     let mut run = |folder: &Path, text: &str| -> Result<()> {
         shell::run(script(folder, text)?.env("BINARY", &binary).env("CHECKOUT", shell::root()?))?;
@@ -206,6 +207,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
     ] {
         run(&outside.folder(name)?, &text)?;
     }
+
     for language in ["python", "typescript", "go"] {
         let project = outside.folder(&format!("{language} shop"))?;
         shell::run(Command::new(&binary).args(["new", "--language", language]).arg(&project))?;
@@ -216,6 +218,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
             .context("the README has no commands")?;
         run(&project, &format!("export {own_binary}\n{block}"))?;
     }
+
     tools::debian(&tools::absent(&[("javac", "default-jdk-headless"), ("mvn", "maven")]))?;
     run(
         Path::new("tests/apps/java"),

@@ -77,6 +77,7 @@ pub(crate) fn node_command() -> Result<Command> {
         }
         symlink(packages, link)?;
     }
+
     let python = shell::root()?.join(".tools/python/bin");
     let path = format!("{}:{}", python.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new("node");

@@ -110,6 +110,7 @@ pub(crate) fn run(binary: &Path, check: bool) -> Result<()> {
             shell::say(&format!("    wrote {}", path.display()));
         }
     }
+
     if !stale.is_empty() {
         bail!("out of date in {HOME}: {}; run `cargo xtask docs`", stale.join(", "));
     }
@@ -190,6 +191,7 @@ fn without(help: &str, drop: impl Fn(&str) -> bool) -> String {
             kept.push(line);
         }
     }
+
     let text = kept.join("\n");
     let text = text.trim_end();
     text.strip_suffix("Options:").unwrap_or(text).trim_end().to_owned()
@@ -250,6 +252,7 @@ fn with_settings(page: &str, rows: &[Value]) -> String {
         let mark = line.strip_prefix("<!-- settings: ").and_then(|rest| rest.strip_suffix(" -->"));
         let Some(group) = mark else { continue };
         while lines.next_if(|line| line.is_empty() || line.starts_with('|')).is_some() {}
+
         text.push_str("\n| field | values | default | means |\n|---|---|---|---|\n");
         for row in rows.iter().filter(|row| row["policies"] == group) {
             let cell = |name: &str| row[name].as_str().unwrap_or_default();
@@ -302,6 +305,7 @@ fn metrics(binary: &Path) -> Result<String> {
     let page = scrape(&[])? + &scrape(&of_node)?;
     let name = |row: &str| row.split('`').nth(1).unwrap_or_default().to_owned();
     rows.extend(METRICS_OF_PEERS.map(ToOwned::to_owned));
+
     let known: Vec<String> = rows.iter().map(|row| name(row)).collect();
     let families = page.lines().filter_map(|line| family(line, &page));
     rows.extend(families.filter(|row| !known.contains(&name(row))));
@@ -345,6 +349,7 @@ fn served(binary: &Path, flags: &[&str], port_flag: &str, path: &str) -> Result<
         &binary.to_string_lossy(),
         &["sidecar", "--app-id", "reference", "--log-level", "error"],
     );
+
     // With a data folder, because some metrics describe it.
     let data = shell::target()?.join(format!("reference-data-{}", std::process::id()));
     command.arg("--data-dir").arg(&data).args(flags);
@@ -353,6 +358,7 @@ fn served(binary: &Path, flags: &[&str], port_flag: &str, path: &str) -> Result<
         command.arg(flag).arg(if flag == port_flag { port } else { 0 }.to_string());
     }
     command.env_clear().env("HOME", shell::target()?);
+
     let mut runtime = Ended(command.spawn().context("cannot start the runtime")?);
     let page = fetch(port, path, &mut runtime);
     drop(runtime);
@@ -365,6 +371,7 @@ fn fetch(port: u16, path: &str, runtime: &mut Ended) -> Result<String> {
         if let Some(status) = runtime.0.try_wait()? {
             bail!("the runtime ended with {status}");
         }
+
         if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
             write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")?;
             let mut page = String::new();

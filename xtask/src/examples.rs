@@ -56,11 +56,13 @@ fn check(binary: &Path, folder: &Path) -> Result<()> {
             components::go(Build::Quick, &["build", "-ldflags=-w", "-o", "component", "."]);
         shell::run(go.current_dir(folder)).context("the example needs Go 1.26 or later")?;
     }
+
     let programs = binary.parent().context("the binary is in no folder")?;
     let path = std::env::var("PATH").unwrap_or_default();
     let logs = ["example.log", "example-errors.log"].map(|name| programs.with_file_name(name));
     let [log, errors] = &logs;
     let mut command = shell::command("bash", &["-c", &format!("exec {line}")]);
+
     // Python with the official client, as its example needs it.
     let python = std::env::current_dir()?.join(".tools/python/bin");
     let path = format!("{}:{}:{path}", programs.display(), python.display());
@@ -69,6 +71,7 @@ fn check(binary: &Path, folder: &Path) -> Result<()> {
         .env("PATH", path)
         .env("PYTHONPATH", shell::root()?.join("clients/python"));
     command.stdout(fs::File::create(log)?).stderr(fs::File::create(errors)?);
+
     let mut program = Program(command.spawn()?);
     let printed =
         || Ok::<_, anyhow::Error>(fs::read_to_string(log)? + &fs::read_to_string(errors)?);

@@ -79,6 +79,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         // It also runs as a user who cannot enter the tree.
         return cluster::run(rest);
     }
+
     shell::enter_root()?;
     match verb {
         "tidy" => tidy::run(),

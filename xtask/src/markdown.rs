@@ -56,6 +56,7 @@ pub(crate) fn links(page: &Path, text: &str) -> Vec<Link> {
             continue;
         };
         let Some(target) = Target::of(page, &dest_url) else { continue };
+
         // The address of `[text][id]` stands in the definition of the id.
         let span = events
             .reference_definitions()
@@ -66,6 +67,7 @@ pub(crate) fn links(page: &Path, text: &str) -> Vec<Link> {
             links.push(Link { target, address: start..start + dest_url.len() });
         }
     }
+
     links.sort_by_key(|link| link.address.start);
     links.dedup_by_key(|link| link.address.start);
     links

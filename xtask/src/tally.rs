@@ -76,6 +76,7 @@ impl Tally {
         for Failure { step, output } in &self.failed_in {
             shell::say(&format!("\nfailed: {step}\n{output}"));
         }
+
         let skipped = self.skipped_count();
         shell::say(&format!("\n{} passed, {} failed, {skipped} skipped", self.passed, self.failed));
         if self.failed > 0 {
@@ -177,6 +178,7 @@ impl Report {
                 report.shown.push('\n');
             }
         }
+
         report.tally.passed = report.tally.passed.saturating_sub(skipped_successes);
         report.tally.failed = report.tally.failed.saturating_sub(skipped_failures);
         report

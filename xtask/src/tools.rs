@@ -47,6 +47,7 @@ pub(crate) fn clients() -> Result<()> {
     if installed("wheels", &pins) {
         return Ok(());
     }
+
     let wheels = format!("{TOOLS}/wheels");
     let arguments = [&["download"], PIP_OPTIONS, &["-r", PINS, "--dest", &wheels]].concat();
     shell::run(&mut shell::command(&format!("{TOOLS}/clients/bin/pip"), &arguments))?;
@@ -142,6 +143,7 @@ pub(crate) fn debian(missing: &[&str]) -> Result<()> {
     if !shell::is_root() {
         bail!("the tests need {wanted}; run: {}", sudo_line(missing));
     }
+
     let apt = |arguments: &[&str]| {
         shell::run(shell::command("apt-get", arguments).env("DEBIAN_FRONTEND", "noninteractive"))
     };
@@ -170,6 +172,7 @@ fn python_environment(tool: &str, requirements: &str) -> Result<()> {
         return Ok(());
     }
     fs::create_dir_all(TOOLS)?;
+
     let home = format!("{TOOLS}/{tool}");
     shell::run(&mut shell::command("python3", &["-m", "venv", "--clear", &home]))?;
     shell::run(&mut shell::command(
@@ -189,6 +192,7 @@ fn node() -> Result<Option<String>> {
         return Ok(None);
     }
     python()?;
+
     let home = format!("{TOOLS}/python/bin");
     if !Path::new(&home).join("node").is_file() {
         shell::run(&mut shell::command(
@@ -251,6 +255,7 @@ fn javascript(node: &Option<String>, name: &str, folder: &str) -> Result<()> {
     for file in ["package.json", "package-lock.json"] {
         fs::copy(format!("{folder}/{file}"), format!("{home}/{file}"))?;
     }
+
     let arguments = ["ci", "--no-audit", "--no-fund", "--ignore-scripts", "--loglevel=error"];
     let mut npm = match node {
         Some(folder) => {
@@ -288,6 +293,7 @@ fn micromamba() -> Result<String> {
     if shell::exists("micromamba") {
         return Ok("micromamba".to_owned());
     }
+
     let home = format!("{TOOLS}/micromamba");
     let packed = format!("{TOOLS}/micromamba.tar.bz2");
     let program = format!("{home}/bin/micromamba");
@@ -307,6 +313,7 @@ fn conda(tool: &str, packages: &[&str]) -> Result<()> {
         return Ok(());
     }
     fs::create_dir_all(TOOLS)?;
+
     let micromamba = micromamba()?;
     let home = format!("{TOOLS}/{tool}");
     let root = format!("{TOOLS}/conda");
@@ -327,6 +334,7 @@ fn go_program(tool: &str, module: &str, program: &str, build: Build) -> Result<(
     if !shell::exists("go") {
         bail!("the tests need Go 1.21 or later; see https://go.dev/doc/install");
     }
+
     let folder = format!("{TOOLS}/{tool}");
     fs::create_dir_all(&folder)?;
     let folder = fs::canonicalize(&folder)?;

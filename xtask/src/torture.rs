@@ -29,6 +29,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     if plan.seeds > 0 {
         step("simulated crashes", || simulate(&plan))?;
     }
+
     if plan.rounds > 0 || plan.cuts > 0 || plan.cluster > 0 {
         let build = ["build", "--release", "--locked", "--package", "outrigger"];
         step("release build", || shell::run(&mut shell::cargo(&build)))?;
@@ -38,6 +39,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         let rounds = plan.rounds.div_ceil(20);
         step("kills among events", || real("history::fifty_kills", "OUTRIGGER_ROUNDS", rounds))?;
     }
+
     if plan.cluster > 0 {
         step("faults of a cluster", || real("cluster::faults", "OUTRIGGER_ROUNDS", plan.cluster))?;
     }
@@ -99,6 +101,7 @@ fn real(name: &str, variable: &str, times: u64) -> Result<()> {
         "--test-threads=1",
         name,
     ];
+
     let mut command = shell::cargo(&arguments);
     command.env("OUTRIGGER_BIN", binary).env(variable, times.to_string());
     shell::run(&mut command)

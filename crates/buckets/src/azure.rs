@@ -20,12 +20,14 @@ impl Buckets {
         if !has_credentials(&entries) {
             settings = self.settings_of_azure_cli();
         }
+
         // App Service, Functions and Container Apps set both. The library reads the header's variable itself.
         if let Some(endpoint) = self.variable("identity_endpoint")
             && self.variable("identity_header").is_some()
         {
             settings.push((Key::MsiEndpoint, endpoint.to_owned()));
         }
+
         settings.append(&mut entries);
         if !has_credentials(&settings) {
             return Err(OpenError::NoCredentials(
@@ -33,12 +35,14 @@ impl Buckets {
                  AZURE_CLIENT_ID or AZURE_CREDENTIAL_TYPE=managed_identity",
             ));
         }
+
         let mut azure = MicrosoftAzureBuilder::new()
             .with_http_connector(self.transport.clone())
             .with_retry(retries());
         if let Some(account) = self.variable("azure_storage_account") {
             azure = azure.with_account(account);
         }
+
         for (key, value) in &settings {
             // The workload identity of AKS ends the host with a slash, and the library adds another.
             let value =
@@ -68,6 +72,7 @@ fn connection_string(text: &str) -> Vec<(Key, String)> {
     let endpoint = part("BlobEndpoint").or_else(|| {
         Some(format!("https://{}.blob.{}", part("AccountName")?, part("EndpointSuffix")?))
     });
+
     // A string with a shared access signature names its account only in the endpoint.
     let account = part("AccountName").or_else(|| {
         let (_, host) = endpoint.as_ref()?.split_once("://")?;

@@ -55,6 +55,7 @@ impl ByUrl {
                 .with_bucket_name(host.host());
             Ok(PrefixStore::new(client.build()?, prefix))
         };
+
         let usual = segments.len().min(1);
         let others = (0..=segments.len().min(BUCKET_SEGMENTS_MAX)).filter(|at| *at != usual);
         Ok(Self {
@@ -72,6 +73,7 @@ impl ObjectStore for ByUrl {
         if let Some(listable) = self.listable.get() {
             return listable.list_with_delimiter(prefix).await;
         }
+
         let failure = match self.usual.list_with_delimiter(prefix).await {
             Ok(listing) => {
                 self.listable.get_or_init(|| self.usual.clone());
@@ -79,6 +81,7 @@ impl ObjectStore for ByUrl {
             }
             Err(failure) => failure,
         };
+
         for other in self.others.iter() {
             if let Ok(listing) = other.list_with_delimiter(prefix).await {
                 self.listable.get_or_init(|| other.clone());

@@ -106,6 +106,7 @@ impl Buckets {
         if location.contains(['@', '?']) {
             return Err(OpenError::Malformed);
         }
+
         let prefix = ObjectPath::from_url_path(url.path()).map_err(|_| OpenError::Malformed)?;
         Ok(match &*scheme.to_ascii_lowercase() {
             "s3" => Arc::new(PrefixStore::new(

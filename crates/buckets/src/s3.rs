@@ -23,6 +23,7 @@ impl Buckets {
         {
             s3 = s3.with_metadata_endpoint(endpoint.trim_end_matches('/'));
         }
+
         if let Some(url) = s3.get_config_value(&Key::ContainerCredentialsFullUri)
             && s3.get_config_value(&Key::ContainerAuthorizationTokenFile).is_none()
         {
@@ -31,6 +32,7 @@ impl Buckets {
             transport = transport.with_container_token(&url, token);
             s3 = s3.with_config(Key::ContainerAuthorizationTokenFile, EMPTY_FILE);
         }
+
         let has = |key| s3.get_config_value(&key).is_some();
         // Without any, the library would wait for the metadata service of EC2, wherever this runs.
         let has_credentials = has(Key::AccessKeyId)
@@ -43,6 +45,7 @@ impl Buckets {
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, the variables of a role, or on EC2 AWS_EC2_METADATA_SERVICE_ENDPOINT",
             ));
         }
+
         // The library gives out its sources of credentials only as a part of a bucket's client.
         let client = s3.with_http_connector(transport).with_bucket_name("unused").build()?;
         Ok(client.credentials().clone())

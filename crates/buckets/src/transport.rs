@@ -73,6 +73,7 @@ impl Transport {
             request.headers_mut().remove(AUTHORIZATION);
             request.headers_mut().extend(token.value.clone().map(|value| (AUTHORIZATION, value)));
         }
+
         let url = std::mem::take(request.uri_mut());
         let (Some(scheme), Some(authority), Some(path)) =
             (url.scheme(), url.authority(), url.path_and_query())
@@ -85,6 +86,7 @@ impl Transport {
             let length = HeaderValue::from(request.body().content_length());
             request.headers_mut().insert(CONTENT_LENGTH, length);
         }
+
         let due = Deadline::after(&*self.world, self.timeout);
         let response = self
             .client
@@ -93,6 +95,7 @@ impl Transport {
         let (mut head, content) = response.into_parts();
         // The library insists on one, which simple gateways do not send.
         head.headers.entry(ETAG).or_insert(HeaderValue::from_static("\"\""));
+
         let content = body::collect(content, RESPONSE_BYTES_MAX).await?;
         if !head.status.is_success() {
             self.pause_as_asked(&head).await;

@@ -132,6 +132,7 @@ impl AccessList {
         let Some(policy) = policy else { return otherwise };
         let otherwise = policy.default.unwrap_or(otherwise);
         let plain = path.plain();
+
         // Some servers strip `;parameters` from a segment before routing, others do not. Both readings are checked, and
         // the stricter result applies.
         let readings = [Some(Cow::Borrowed(&*plain)), without_parameters(&plain)];
@@ -314,6 +315,7 @@ mod tests {
                 operation("/*", &["GET"], Action::Deny),
             ],
         };
+
         let list = AccessList::new(None, vec![hidden]);
         let http = |verb: &Method, path| allowed(&list, Some("shop"), Over::Http(verb), path);
         assert!(!http(&Method::GET, "/orders") && !http(&Method::HEAD, "/orders"));
@@ -331,6 +333,7 @@ mod tests {
                 operation("/admin/status", &[], Action::Allow),
                 operation(last, &[], Action::Allow),
             ];
+
             let policy = CallerPolicy { caller: caller("shop"), default: None, operations };
             let list = AccessList::new(Some(Action::Allow), vec![policy]);
             let http = |verb: &Method, path| allowed(&list, Some("shop"), Over::Http(verb), path);
@@ -359,6 +362,7 @@ mod tests {
         assert!(allowed(&open, None, get, "/x"));
         assert!(!allowed(&open, Some("shop"), get, "/x"), "the policy's default comes first");
         assert!(allowed(&AccessList::default(), None, get, "/x"));
+
         let refusal = list().check(None, get, &CanonicalPath::parse("/x").unwrap()).unwrap_err();
         assert_eq!(refusal.operation, "/x");
         let mut elsewhere = caller("shop");

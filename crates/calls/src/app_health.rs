@@ -138,6 +138,7 @@ async fn check(
                 Err(reason) => tracing::warn!(app = ?channel, %reason, "app is unhealthy"),
             }
         }
+
         let next = Deadline(started.plus(settings.interval));
         // A probe slower than the interval is not followed by the next one at once.
         world.sleep(next.remaining(world.mono()).max(PAUSE_MIN)).await;

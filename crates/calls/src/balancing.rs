@@ -122,6 +122,7 @@ impl InstanceBalancer {
                 inputs.preferred_zone = preferred_zone;
                 self.balancer.configure(inputs.settings());
             }
+
             let is_sticky = matches!(inputs.settings.strategy, Strategy::Sticky { .. });
             let endpoint = |member: &Member| Endpoint {
                 name: name(&member.channel, is_sticky).into(),
@@ -218,6 +219,7 @@ impl Target for Balancing<'_> {
         let attempt = if tried.ids().is_empty() { Try::First } else { Try::Retry };
         let is_due = self.required.among(instances.channels(), &[], attempt);
         let takes = |channel: &Arc<AppChannel>| is_due(channel);
+
         // An instance that is suspected or was recently unreachable is used only when there is no other.
         let is_reached = |channel: &Arc<AppChannel>| {
             takes(channel) && channel.is_reached_directly() && !channel.is_refusing()

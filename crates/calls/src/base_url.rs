@@ -35,10 +35,12 @@ impl Base {
         if uri.query().is_some() || url.contains('#') {
             return Err(bad("the URL must end before the query"));
         }
+
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
         if host.is_empty() {
             return Err(bad("the URL has no host"));
         }
+
         let port = match &authority.as_str()[authority.host().len()..] {
             "" if https => 443,
             "" => 80,
@@ -47,11 +49,13 @@ impl Base {
                 number.ok_or_else(|| bad("the URL's port is not a port number"))?
             }
         };
+
         let path = crate::CanonicalPath::parse(uri.path())?;
         let ambiguity = path.ambiguity().filter(|bad| *bad != BadPath::EmptySegment);
         if let Some(ambiguity) = ambiguity {
             return Err(CallError::BadPath(ambiguity));
         }
+
         let path = path.as_str().trim_end_matches('/');
         let scheme = if https { "https" } else { "http" };
         let host_and_port = authority.as_str().to_ascii_lowercase();

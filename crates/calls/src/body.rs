@@ -94,6 +94,7 @@ pub async fn collect_partly(mut body: Body, limit: usize) -> (Bytes, Result<(), 
     if body.size_hint().lower() > limit as u64 {
         return (Bytes::new(), too_long());
     }
+
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     let end = loop {
@@ -105,6 +106,7 @@ pub async fn collect_partly(mut body: Body, limit: usize) -> (Bytes, Result<(), 
         if data.len() > limit.saturating_sub(first.len() + rest.len()) {
             break too_long();
         }
+
         // Most bodies come in one frame, which is returned without a copy.
         if first.is_empty() && rest.is_empty() {
             first = data;

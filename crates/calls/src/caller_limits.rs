@@ -74,6 +74,7 @@ impl LimitKey {
         } else {
             ("", "")
         };
+
         let value = self.header.as_ref().and_then(|name| request.head.headers.get(name));
         let value = value.map_or(Cow::Borrowed(""), |value| match value.to_str() {
             Ok(text) => Cow::Borrowed(text),
@@ -148,6 +149,7 @@ impl CallerLimits {
             let values = [quota.field(target).to_string(), decision.field(target).to_string()];
             return Ok(Some(RateLimitHeaders(values.map(|text| HeaderValue::try_from(text).ok()))));
         }
+
         if let Some(watch) = watch {
             watch.decided(reason::RATE_LIMITED);
         }

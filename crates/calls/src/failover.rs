@@ -41,6 +41,7 @@ pub(crate) async fn any_instance(
         if has_session && let Ok(response) = &mut result {
             response.extensions_mut().insert(SessionInstance::of(&channel));
         }
+
         let is_silent = is_silent(&result, timeouts, world);
         let may_fail_over = result.as_ref().is_err_and(|error| {
             (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
@@ -48,6 +49,7 @@ pub(crate) async fn any_instance(
         if !may_fail_over {
             return result;
         }
+
         let is_last = tried.len() + 1 >= instances.channels().len();
         if is_silent && is_last && was_direct && !channel.is_called_directly() {
             // Only its direct route is silent, and the relay has taken over.
@@ -57,6 +59,7 @@ pub(crate) async fn any_instance(
             // The instance may be gone, and new ones may exist.
             lookup.refresh_soon();
         }
+
         if matches!(result, Err(CallError::Connect { .. })) {
             let others = instances.channels().iter().filter(|other| !Arc::ptr_eq(other, &channel));
             tried.extend(others.filter(|other| other.shares_host(&channel)).cloned());

@@ -116,6 +116,7 @@ pub(crate) async fn before(
         let delay_max = ends.map_or(Duration::MAX, |ends| ends.remaining(world.mono()));
         world.sleep(plan.delay.min(delay_max)).await;
     }
+
     if plan.drops {
         match ends {
             Some(ends) => world.sleep(ends.remaining(world.mono())).await,
@@ -124,6 +125,7 @@ pub(crate) async fn before(
         }
         return Some(Err(CallError::Timeout { target, waiting_for: Phase::Answer }));
     }
+
     Some(match plan.abort? {
         Abort::Reset => Err(CallError::Broken {
             target,
@@ -237,6 +239,7 @@ impl http_body::Body for FaultyBody {
                 this.held = None;
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
+
             let frame = match ready!(Pin::new(&mut this.rest).poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 other => return Poll::Ready(other),

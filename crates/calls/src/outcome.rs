@@ -52,6 +52,7 @@ pub(crate) fn final_result(
     if pushback != Pushback::No || attempts == 0 {
         return result;
     }
+
     match result {
         Ok(mut response) => {
             response.headers_mut().insert(RETRY, HeaderValue::from_static("no"));

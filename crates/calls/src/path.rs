@@ -63,6 +63,7 @@ impl CanonicalPath {
         let raw = raw.trim_start_matches('/');
         let mut canonical = String::with_capacity(raw.len() + 1);
         canonical.push('/');
+
         let mut segment = canonical.len();
         let mut ambiguity = None;
         let mut bytes = raw.bytes();
@@ -92,6 +93,7 @@ impl CanonicalPath {
                 _ => push_encoded(&mut canonical, byte),
             }
         }
+
         let last = &canonical[segment..];
         ambiguity = ambiguity.or_else(|| (!last.is_empty()).then(|| ambiguity_of(last)).flatten());
         let sent = if ambiguity.is_some() { encode_minimally(raw) } else { canonical };
@@ -308,9 +310,11 @@ mod tests {
         let uri: http::Uri = path.as_str().parse().unwrap();
         prop_assert_eq!(uri.path(), path.as_str());
         prop_assert!(uri.query().is_none());
+
         if path.ambiguity().is_some() {
             return Ok(());
         }
+
         prop_assert_eq!(
             path.plain().matches('/').count(),
             if path.as_str().len() > 1 {

@@ -88,6 +88,7 @@ impl Relay {
             let headers = &head.headers;
             let world = self.invoker.world();
             observe_stamp(headers, world);
+
             let [namespace, app_id] =
                 parts(headers, &CALLEE)?.ok_or_else(|| unreadable(&CALLEE))?;
             let (caller, operation) = match identity {
@@ -110,6 +111,7 @@ impl Relay {
             };
             let callee = AppName::new(&namespace, &app_id);
             self.directory.check_border(head.extensions.get(), caller.as_ref(), callee)?;
+
             // An empty id stands for the services of the runtime itself.
             if app_id.is_empty() {
                 return self.directory.answer_runtime(head.uri.path(), body).await;
@@ -117,6 +119,7 @@ impl Relay {
             if headers.contains_key(PROTOCOL) {
                 return self.describe(&namespace, &app_id);
             }
+
             // The caller's process enforces the idle timeouts, and ends the call by cancelling it.
             let mut timeouts = Timeouts::stream(Duration::MAX);
             if let Some(due) = headers.get(DUE) {
@@ -124,6 +127,7 @@ impl Relay {
                 let left = Duration::from_millis(millis.ok_or_else(|| unreadable(&DUE))?);
                 timeouts = timeouts.answer_by(Deadline::after(world, left));
             }
+
             let target = Target::App(self.directory.hosted(&app_id, &namespace)?);
             let is_grpc = is_grpc(headers);
             let parse = if is_grpc { CanonicalPath::parse_grpc } else { CanonicalPath::parse };
@@ -148,12 +152,14 @@ impl Relay {
                 log: None,
                 is_sent_once: false,
             };
+
             let answer = if is_grpc {
                 self.invoker.proxy(call).await
             } else {
                 self.invoker.invoke(call).await
             };
             self.invoker.report_relayed(caller.as_ref(), &app_id, &head.method, started, &answer);
+
             let mut answer = answer?;
             strip(answer.headers_mut());
             Ok(answer)

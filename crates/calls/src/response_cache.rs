@@ -148,6 +148,7 @@ impl CacheState {
             scope.push(' ');
             scope.push_str(name.as_str());
         }
+
         let origin = ["x-forwarded-proto", "x-forwarded-host"].map(HeaderName::from_static);
         let origin = if headers.contains_key(marks::GATEWAY) { &origin[..] } else { &[] };
         let marks = [marks::GATEWAY, marks::VERSION, marks::VARIANT];
@@ -272,6 +273,7 @@ impl CacheState {
             whole: Arc::new(whole),
             request_headers: Arc::new(cache_request.headers.clone()),
         };
+
         // A fault-injected response must not reach other callers, or outlive the fault.
         if is_fault_injected(&response) {
             return Err(response);
@@ -281,6 +283,7 @@ impl CacheState {
             let has_content = response.status() != StatusCode::NOT_MODIFIED;
             return if has_content { Err(response) } else { Ok(Fetched::NotShared) };
         }
+
         if let Some(stored) = cached
             && response.status() == StatusCode::NOT_MODIFIED
         {
@@ -295,6 +298,7 @@ impl CacheState {
                 }
             });
         }
+
         let response_head = ResponseHead { status: response.status(), headers: response.headers() };
         let verdict =
             if self.settings.cache.shared && is_personal(head.headers, response_head.headers) {
@@ -302,6 +306,7 @@ impl CacheState {
             } else {
                 self.cache.may_keep(&head, &response_head, &times)
             };
+
         let is_shareable = match verdict {
             Ok(()) => true,
             // A server error is shared: each waiter's own call would only fail again.
@@ -309,6 +314,7 @@ impl CacheState {
             Err(Uncacheable::NoLifetime) => self.settings.coalesce_any,
             Err(_) => false,
         };
+
         let address = self.hash(cache_request);
         let unshare = || self.unshared.put(address, now.plus(UNSHARED_FOR), 0);
         if !is_shareable || is_event_stream(response.headers()) {
@@ -316,6 +322,7 @@ impl CacheState {
             return Err(response);
         }
         let (parts, body) = response.into_parts();
+
         // Leave the waiters time for their own calls, in case the body does not end.
         let left = call.deadline.remaining(now) / 2;
         let until = Deadline::after(world, BUFFER_WITHIN.min(left));
@@ -386,6 +393,7 @@ async fn buffer_body(
     if body.size_hint().lower() > limit as u64 {
         return Ok(Err(body));
     }
+
     let mut frames = Vec::new();
     let mut bytes = 0;
     loop {
@@ -400,6 +408,7 @@ async fn buffer_body(
             }
             Err(_) => {}
         }
+
         if is_late || bytes > limit {
             let read = stream::iter(frames.into_iter().map(Ok));
             let rest = read.chain(BodyStream::new(body));

@@ -67,6 +67,7 @@ async fn keep_until_empty(
             how_to_empty(content)
         );
     }
+
     let mut unanswered = 0;
     while unanswered < UNANSWERED_MAX && host.strong_count() > 0 {
         world.sleep(LINGER_INTERVAL).await;
@@ -76,6 +77,7 @@ async fn keep_until_empty(
             _ => 0,
         };
     }
+
     tracing::warn!(
         component,
         "{} may be left where this component was before the reload",

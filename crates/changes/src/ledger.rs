@@ -115,6 +115,7 @@ impl Ledger<'_> {
                 writes.push(Write::Delete { key: key(name) });
             }
         }
+
         let expires_at = Some(space.now().plus(KEPT_FOR));
         for (name, record) in &setup.records {
             let value = Stored(Some(record.clone())).encode_record();
@@ -182,6 +183,7 @@ impl Ledger<'_> {
             // A later note must not take back a default that an operator has restored.
             usage.replaced_defaults.retain(|name| replacing.contains(&name.as_str()));
         }
+
         let open = self.0.open_queues(components);
         let own: BTreeSet<_> =
             open.into_iter().filter_map(|open| queue_id(self.0.name, &open.queue)).collect();
@@ -192,9 +194,11 @@ impl Ledger<'_> {
                 usage.is_recorded = false;
             }
         }
+
         if usage.is_recorded {
             return Ok(None);
         }
+
         let change = |history: &mut History| {
             history.released.retain(|id| !own.contains(id));
             usage.queues.difference(&own).for_each(|id| history.release(id));

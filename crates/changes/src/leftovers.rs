@@ -48,6 +48,7 @@ pub async fn watch(host: Arc<Host>, space: Option<Space>, is_durable: bool) {
         allows_leftovers: false,
         is_strict: false,
     };
+
     let Reloaded(reloaded) = host.part().get_or_init(Reloaded::default);
     let mut listed = Listed::default();
     loop {
@@ -100,9 +101,11 @@ impl Listed {
             for step in &steps {
                 left.extend(step.backlog().map(|backlog| (step, backlog)));
             }
+
             let is_idle = is_complete && left.is_empty();
             left.retain(|(_, backlog)| !may_be_in_flight(backlog.work, app.world.wall()));
             self.replace(host, &left);
+
             let mut attempts =
                 vec![app.world.sleep(if is_idle { IDLE_INTERVAL } else { BUSY_INTERVAL })];
             for (step, backlog) in &left {

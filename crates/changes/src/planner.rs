@@ -127,6 +127,7 @@ pub fn plan(before: &Setup, wanted: &Setup, facts: &Facts) -> Plan {
     for backlog in &facts.backlog {
         steps.extend(fate_of_work(backlog, before, wanted, facts));
     }
+
     for Outage { component, why } in &facts.outages {
         steps.push(Step::new(Rule::ServerSilent, component, why));
     }
@@ -193,6 +194,7 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
     if queue.content == Content::Locks && is_of_other_apps && !unlocks_keys {
         return None;
     }
+
     let missing_broker = missing_broker(queue, wanted);
     let is_attended = facts.is_running || *work == Work::Attended;
     let rule =
@@ -217,6 +219,7 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
         } else {
             Rule::Stranded
         };
+
     // A release ends a wait. It does not excuse work that is known to be stranded.
     let is_released = matches!(rule.verdict(), Verdict::Wait(_)) && facts.released.contains(queue);
     let mut backlog = backlog.clone();

@@ -48,6 +48,7 @@ pub fn at_start<'a>(
             }
             Sagas { loaded: &[], wanted: components, others }.find(app, FIRST_SEARCH).await
         };
+
         let searching = app.search(components, Timeouts::of(FIRST_SEARCH));
         let (remembered, sagas, first) = join3(reading, sagas, searching).await;
         let before = remembered.ok().and_then(Result::ok).unwrap_or_default().setup;
@@ -58,10 +59,12 @@ pub fn at_start<'a>(
         if !has_work && !if_alone.has(&[Rule::WorkUnseen, Rule::Unreachable]) {
             return if_alone;
         }
+
         facts.is_running = others.any_runs().await;
         if facts.is_running {
             return plan(&before, &first.setup, &facts);
         }
+
         let began = app.world.wall();
         if has_work {
             app.world.sleep(SETTLING_TIME).await;
@@ -86,6 +89,7 @@ pub(crate) fn merge_searches(
             backlog.work = Work::Attended;
         }
     }
+
     // What has been seen is gone only when a search says so.
     let is_unknown = |seen: &&Backlog| {
         !second.is_complete()
@@ -168,6 +172,7 @@ pub fn at_reload<'a>(
         }
         facts.backlog = join_all(drains).await;
         facts.backlog.extend(refused_writes(app, &before, &wanted, new).await);
+
         // Nothing passes locks on.
         abandoned.retain(|open| open.queue.content != Content::Locks);
         Ok((plan(&before, &wanted, &facts), abandoned))
@@ -213,6 +218,7 @@ async fn refused_writes(
     if !cached_stores(wanted).iter().any(|(_, store)| is_redirected(store)) {
         return Vec::new();
     }
+
     // Without a host the search writes nothing, and pending writes are in no external system.
     let observer = App { host: None, ..app.clone() };
     let timeouts = Timeouts { external: Duration::ZERO, whole: RESPONSE_TIMEOUT };
@@ -298,6 +304,7 @@ pub fn from_outside<'a>(
             return Err(failure);
         }
         wanted.withdrawn.extend(withdrawn);
+
         let is_running = !backlog.is_empty() && others.any_runs().await;
         let mut facts = Facts { backlog, is_running, outages, sagas, moves, ..app.facts() };
         for step in plan(before, &wanted, &facts).steps {

@@ -33,6 +33,7 @@ impl Sagas<'_> {
         {
             return Some(Vec::new());
         }
+
         let storage_name = app.storage_name();
         let search = Box::pin(try_join(
             renamed_triggers::find_conflict(space, &storage_name, self.wanted),

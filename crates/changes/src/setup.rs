@@ -129,6 +129,7 @@ impl Setup {
             }
             setup.records.insert(built.name.clone(), record);
         }
+
         for component in &documents.declared {
             if !setup.records.contains_key(&component.head.name) {
                 setup.withdrawn.insert(component.head.name.clone());
@@ -137,6 +138,7 @@ impl Setup {
                     .extend(Adopts::written_in(component).map(|adopts| adopts.name));
             }
         }
+
         let of_actors = actor_store::among(components);
         setup.actor_store = setup.records.contains_key(of_actors).then(|| of_actors.to_owned());
         components.insert(String::new(), Arc::new(setup));
@@ -191,6 +193,7 @@ fn fixed_entries(
         let entry = component.metadata.iter().rfind(|entry| entry.name.eq_ignore_ascii_case(key));
         fixed.insert(format!("{key} of {name}"), entry.map(|entry| as_written(&entry.value)));
     }
+
     for body in &documents.applying {
         let Body::Subscription(subscription) = body else { continue };
         if subscription.pubsub_name != *name {

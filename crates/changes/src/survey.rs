@@ -157,10 +157,12 @@ impl App<'_> {
                 open: &without_carriers(&queues),
                 deadline: Deadline::after(self.world, timeouts.external),
             };
+
             let mut unordered = Vec::new();
             for block in self.blocks.queues() {
                 unordered.push(self.ask(deadline, block.search_unordered(search)));
             }
+
             let ordered = self.search_ordered(search, &mut queues, deadline);
             let (ordered, unordered) = join(ordered, join_all(unordered)).await;
             match ordered {

@@ -51,6 +51,7 @@ impl fmt::Display for Step {
             Detail::Work(backlog) => return f.write_str(&left_behind(backlog)),
             Detail::Move(moving) => return write!(f, "{moving}"),
         };
+
         match rule {
             Rule::Added => write!(f, "{subject} is added as {detail}"),
             Rule::Removed => write!(f, "{subject} is removed; any data stays where it is"),

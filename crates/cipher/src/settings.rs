@@ -27,6 +27,7 @@ pub fn keys(
         let Some((entry, text)) = component.entry(setting).zip(settings.text(setting)) else {
             return Ok(None);
         };
+
         // Stored values name their key by the name of its secret, as those of other runtimes do.
         let name = match &entry.value {
             ValueSource::Literal(_) => "inline",
@@ -37,6 +38,7 @@ pub fn keys(
             .map(Some)
             .ok_or_else(|| settings.unusable(setting, why))
     });
+
     let primary = primary?;
     if primary.is_some() && settings.switch(ALLOW_UNENCRYPTED)? == Some(true) {
         let why = "the store has a primaryEncryptionKey; remove one of the two entries";

@@ -161,6 +161,7 @@ impl Client {
             for (name, value) in headers.iter().copied().chain(token) {
                 request = request.header(name, value);
             }
+
             let request = request.body(Full::new(body)).map_err(|error| {
                 Failure::new("OUTR-0001", Exit::Usage, "that cannot be sent over HTTP")
                     .at(path)
@@ -173,6 +174,7 @@ impl Client {
                 let etag = etag.map(ToOwned::to_owned);
                 Ok::<_, BoxError>(ApiResponse { status, etag, headers: head.headers, body })
             };
+
             match within(&*self.world, self.deadline, exchange).await {
                 Ok(response) => response.map_err(|error| match error.downcast::<Failure>() {
                     Ok(failure) => *failure,
@@ -253,6 +255,7 @@ impl ApiResponse {
             502 | 503 => Exit::Unavailable,
             _ => Exit::Failed,
         };
+
         let failure = Failure::new("OUTR-0021", exit, format!("{what}: {}", self.status));
         match (code, message) {
             (Some(code), Some(message)) => failure.why(format!("{code}: {message}")),

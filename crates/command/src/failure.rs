@@ -132,6 +132,7 @@ impl Failure {
             origin = shown;
             why.remove(index);
         }
+
         why.insert(0, what);
         Issue {
             severity: Severity::Error,

@@ -43,11 +43,13 @@ pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<Strin
         if fits {
             break widths;
         }
+
         match (1..beside.len()).max_by_key(|at| longest(beside[*at], cell_width)) {
             Some(widest) => below.push(beside.remove(widest)),
             None => break widths,
         }
     };
+
     // Errors and reasons are the last columns, and matter most.
     below.sort_unstable_by(|a, b| b.cmp(a));
     let mut lines = Vec::new();
@@ -61,6 +63,7 @@ pub(super) fn lines(rows: &[Vec<String>], max_width: Option<usize>) -> Vec<Strin
             });
             lines.push(pieces.collect::<Vec<_>>().join(GAP).trim_end().to_owned());
         }
+
         for column in below.iter().filter(|column| number > 0 && !row[**column].is_empty()) {
             let text = format!("{}: {}", rows[0][*column].to_lowercase(), row[*column]);
             let pieces = wrap(&text, max_width.saturating_sub(INDENT.len()));
@@ -112,6 +115,7 @@ mod tests {
                 "retries.careful",
             ],
         ];
+
         let rows = rows.map(|row| row.into_iter().map(str::to_owned).collect::<Vec<_>>());
         let expected = "\
 PART   DOES                         FROM
@@ -133,6 +137,7 @@ retry  up to 2 times, with waits    retries.careful
             ],
             ["2026-03-01T09:30:13.000Z", "ended", "", ""],
         ];
+
         let expected = r#"AT                        EVENT
 2026-03-01T09:30:12.000Z  failed
     error: the bank has refused the card

@@ -151,6 +151,7 @@ fn first_app(context: &Context) -> Result<Option<RunningApp>, Failure> {
     static NOTED: Once = Once::new();
     let (apps, others): (Vec<_>, Vec<_>) =
         context.running_apps().partition(|app| is_meant(context, app, None));
+
     // A runtime with ports of its own, such as the demo's, is less likely to be meant, even if it is older.
     let Some(first) = apps.iter().find(|app| app.http_port == DEFAULT_PORT).or(apps.first()) else {
         return others.first().map_or(Ok(None), |other| Err(in_another_namespace(context, other)));
@@ -207,6 +208,7 @@ pub fn socket(folder: &Path, app_id: Option<&str>) -> Result<PathBuf, Failure> {
     if let Some(id) = app_id {
         return Ok(folder.join(socket_name(id, "http")));
     }
+
     let refused = |what: String| {
         let failure = Failure::new("OUTR-0022", Exit::NotFound, what);
         failure.at(format!("--unix-domain-socket {}", folder.display())).help("name the app")
@@ -264,6 +266,7 @@ pub fn find(context: &Context, id: &str) -> Result<RunningApp, Failure> {
             _ => {}
         }
     }
+
     candidate.cloned().ok_or_else(|| {
         let running: Vec<StorageName> = apps.iter().map(full_name).collect();
         let what = format!("no app called {id:?} is running here");

@@ -84,6 +84,7 @@ fn each<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
     let count = u64::try_from(count).unwrap_or_default();
     // The loop copies each item.
     spend(|left| take(left, count.saturating_mul(units)) && measure(&*list, left))?;
+
     let BuiltinRef::Map(map) = list.as_builtin() else { return Ok(list) };
     // The order of a hash map is random, and a saga must get the same result each time.
     let mut keys: Vec<_> = map.keys().collect();

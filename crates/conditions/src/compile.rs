@@ -53,6 +53,7 @@ fn on_stack_of(
                 .map_err(|invalid| invalid.into_error(rule, variables.first().unwrap_or(&"")))?;
             Ok(program.expression().clone())
         };
+
         let thread =
             thread::Builder::new().name("rule compiler".to_owned()).stack_size(stack_bytes);
         match thread.spawn_scoped(scope, work) {
@@ -98,6 +99,7 @@ fn validate<'a>(
         let known = TYPES.contains(&&**name) || scope.contains(&&**name);
         return if known { Ok(()) } else { Err(InvalidRule::UnknownVariable(name.clone())) };
     }
+
     if let Expr::Call(call) = &expression.expr
         && let Some(namespace) = namespace(call)
     {
@@ -108,14 +110,17 @@ fn validate<'a>(
             return Err(InvalidRule::UnknownFunction(format!("{namespace}.{}", call.func_name)));
         }
     }
+
     if let Expr::Call(call) = &expression.expr
         && !exists(call)
     {
         return Err(InvalidRule::UnknownFunction(call.func_name.clone()));
     }
+
     for part in parts(&expression.expr) {
         validate(part, scope, depth + 1)?;
     }
+
     if let Expr::Comprehension(comprehension) = &expression.expr {
         let outer_len = scope.len();
         scope.extend([&*comprehension.iter_var, &*comprehension.accu_var]);

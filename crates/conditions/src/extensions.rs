@@ -93,6 +93,7 @@ pub(super) fn redirect(call: &mut CallExpr) -> bool {
         None if name == "timestamp" => FUNCTION,
         _ => return false,
     };
+
     let name = std::mem::replace(&mut call.func_name, through.to_owned());
     call.args.splice(0..0, call.target.take().map(|target| *target));
     call.args.push(IdedExpr { id: 0, expr: Expr::Literal(LiteralValue::String(name.into())) });
@@ -123,6 +124,7 @@ fn method<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CelResult<'b, 'v> {
         }
         _ => {}
     }
+
     // The `cel` crate lets a method be called only by an expression.
     let mut context = Context::with_env(Arc::clone(&ENV));
     let mut operands = OPERANDS.into_iter().zip(args).map(|(variable, value)| {
@@ -158,6 +160,7 @@ fn expected_number<'b, 'v>(name: &str, value: &dyn Val) -> Option<CowVal<'b, 'v>
     if takes_integers {
         return Some(CowVal::owned(CelInt::from(numbers::whole_double(value)?)));
     }
+
     match name.strip_prefix("math.")? {
         // Rounding an integer gives a double too, so that `math.round(cents) / 100` never drops the fraction.
         "ceil" | "floor" | "round" | "trunc" | "isFinite" | "isInf" | "isNaN" => {

@@ -258,6 +258,7 @@ impl Condition {
         if rule.len() > TEXT_BYTES_MAX {
             return Err(ConditionError::TooLong { bytes: rule.len() });
         }
+
         let expression = compile::on_own_thread(rule, scope)?;
         let plain = Plain::new(&expression, variable);
         let metered = Metered::new(expression).map_err(|error| ConditionError::Syntax {

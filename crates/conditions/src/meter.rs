@@ -89,6 +89,7 @@ fn meter(expression: &mut IdedExpr, patterns: &mut Vec<Regex>) -> Result<u64, re
                 charge(&mut comprehension.accu_init, COPIED);
                 charge(&mut comprehension.result, COPIED);
             }
+
             let units = usize::try_from(body * UNITS_PER_NODE).unwrap_or(usize::MAX);
             let units = IdedExpr { id: 0, expr: number(units) };
             wrap(&mut comprehension.iter_range, EACH, vec![units]);
@@ -137,6 +138,7 @@ fn charge_call(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(), reg
     if call.func_name == "matches" {
         return compile_pattern(call, patterns);
     }
+
     let mut operands: Vec<&mut IdedExpr> =
         call.target.as_deref_mut().into_iter().chain(&mut call.args).collect();
     match (&*call.func_name, &mut operands[..]) {
@@ -170,6 +172,7 @@ fn compile_pattern(call: &mut CallExpr, patterns: &mut Vec<Regex>) -> Result<(),
     if let Some(text) = call.args.first_mut() {
         charge(text, READ);
     }
+
     if let Some(pattern) = call.args.get_mut(1)
         && let Expr::Literal(LiteralValue::String(text)) = &pattern.expr
     {

@@ -113,6 +113,7 @@ fn integers<'b, 'v>(
         Operator::Divide => left.checked_div(right),
         Operator::Remainder => left.checked_rem(right),
     };
+
     let result = result.and_then(|number| match i64::try_from(number) {
         Ok(signed) => Some(CowVal::owned(CelInt::from(signed))),
         Err(_) => Some(CowVal::owned(CelUInt::from(u64::try_from(number).ok()?))),

@@ -106,6 +106,7 @@ impl Plain {
         ) else {
             return None;
         };
+
         let decisive = !initial.inner();
         let joins = if decisive { operators::LOGICAL_OR } else { operators::LOGICAL_AND };
         let [_, each] = step.args.as_slice() else { return None };

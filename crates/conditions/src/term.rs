@@ -57,6 +57,7 @@ impl Term {
             (_, None, [left, right]) => (left, right),
             _ => return None,
         };
+
         // JSON has no separate type for unsigned numbers, whose arithmetic has another range.
         let unsigned = |side: &IdedExpr| matches!(side.expr, Expr::Literal(LiteralValue::UInt(_)));
         if unsigned(left) || unsigned(right) {
@@ -173,6 +174,7 @@ impl Operator {
             };
             return number.map(Number::from);
         }
+
         let float = |number: &Number| if number.is_f64() { number.as_f64() } else { None };
         let left = float(left)?;
         let right = float(right)?;
@@ -198,6 +200,7 @@ fn path(expression: &IdedExpr, variable: &str) -> Option<Vec<String>> {
         },
         _ => return None,
     };
+
     let mut path = path(outer, variable)?;
     path.push(name);
     Some(path)

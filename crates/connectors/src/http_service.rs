@@ -48,6 +48,7 @@ impl HttpService {
         let mut token =
             token.map_err(|_| settings.malformed("securityToken", "text that fits in a header"))?;
         token.iter_mut().for_each(|token| token.set_sensitive(true));
+
         let duration = settings.text("responseTimeout").map(spellings::duration).transpose();
         let response_timeout = duration
             .map_err(|_| settings.malformed("responseTimeout", "a time such as 10s or 1m30s"))?;
@@ -62,6 +63,7 @@ impl HttpService {
             }
             Some(_) => return Err(settings.malformed("mtlsRenegotiation", "RenegotiateNever")),
         }
+
         Ok(Self {
             url,
             client: OutboundClient::new(OutboundSettings::default(), Arc::clone(&context.world)),
@@ -85,6 +87,7 @@ impl HttpService {
             Some(text) => spellings::switch(text)
                 .map_err(|_| invalid(format!("errorIfNot2XX is true or false, not {text:?}")))?,
         };
+
         let url = match request.entry("path").map(|path| path.trim_start_matches('/')) {
             None | Some("") => self.url.clone(),
             Some(path) => with_path(&self.url, path),
@@ -96,6 +99,7 @@ impl HttpService {
         if has_body && !headers.contains_key(header::CONTENT_TYPE) {
             headers.insert(header::CONTENT_TYPE, JSON);
         }
+
         let response_due = self.response_timeout.map(|time| Deadline::after(&*self.world, time));
         let due = response_due.map_or(due, |response_due| response_due.earliest(due));
         let mut sent =
@@ -117,6 +121,7 @@ impl HttpService {
         if let Some((name, token)) = &self.token {
             headers.insert(name.clone(), token.clone());
         }
+
         let is_header = |name: &str| name.starts_with(|first: char| first.is_ascii_uppercase());
         let entries = metadata.iter().filter(|(name, _)| is_header(name));
         let trace = metadata.iter().filter(|(name, _)| TRACE.contains(&name.as_str()));
@@ -146,6 +151,7 @@ impl HttpService {
                 values.map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
             metadata.insert(canonical(name.as_str()), values.join(", "));
         }
+
         let content = body::collect(response.into_body(), self.response_bytes_max).await;
         let content = content.map_err(|error| match error {
             body::CollectError::TooLong { limit } => BindingError::Failed(format!(
@@ -240,12 +246,14 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
             settings.malformed(name, &format!("PEM text or the path of a file ({error})"))
         })
     };
+
     let root = pem("mtlsRootCA")?;
     let certificate = pem("mtlsClientCert")?;
     let key = pem("mtlsClientKey")?;
     if root.is_none() && certificate.is_none() && key.is_none() {
         return Ok(None);
     }
+
     let tls = ClientTls::from_pem(root.as_deref(), certificate.as_deref(), key.as_deref());
     let name = if certificate.is_some() || key.is_some() { "mtlsClientCert" } else { "mtlsRootCA" };
     tls.map(Some)
@@ -287,6 +295,7 @@ mod tests {
             let (found, target) = address(url).unwrap();
             assert_eq!((found.as_str(), target.to_string().as_str()), (base, path), "{url}");
         }
+
         for wrong in ["a.example", "ftp://a", "http://"] {
             assert!(address(wrong).is_err(), "{wrong}");
         }

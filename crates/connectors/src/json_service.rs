@@ -167,6 +167,7 @@ impl JsonService {
         if !token.is_empty() {
             request.headers_mut().insert(name, token);
         }
+
         let due = Deadline::after(&*self.world, REQUEST_TIMEOUT);
         let timeouts = Timeouts::until(due).end_by(due);
         let response = self.client.send(&self.base, self.tls.as_ref(), request, timeouts).await;

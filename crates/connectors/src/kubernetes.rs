@@ -173,6 +173,7 @@ impl KubernetesSecrets {
             for stored in list.items {
                 secrets.insert(stored.metadata.name.clone(), values(stored)?);
             }
+
             if secrets.len() > SECRETS_MAX {
                 return Err(ReadError::TooMany);
             }

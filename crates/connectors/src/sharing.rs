@@ -86,6 +86,7 @@ fn only_another_subscriber_of_the_same_app_group_and_topic_is_a_rival() {
     let first = reader(["shop", "audit", "t", "g"]);
     assert!(first.register().is_none());
     assert!(reader(["shop", "pay", "t", "g"]).register().is_some());
+
     for other in [
         ["shop", "audit", "t", "g"],
         ["shop", "pay", "u", "g"],

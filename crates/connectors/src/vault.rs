@@ -114,6 +114,7 @@ impl Vault {
                 settings.malformed("vaultTokenMountPath", &format!("the path of a file: {why}"))
             );
         }
+
         let as_text = match settings.text("vaultValueType") {
             None | Some("map") => false,
             Some("text") => true,
@@ -130,6 +131,7 @@ impl Vault {
         if !prefix.is_empty() {
             prefix.push('/');
         }
+
         let engine = settings.text("enginePath").unwrap_or("secret").trim_matches('/');
         let engine = in_path("enginePath", engine)?;
         let url = settings.text("vaultAddr").unwrap_or("https://127.0.0.1:8200");
@@ -140,6 +142,7 @@ impl Vault {
                     &format!("{error}; write a URL such as https://vault:8200"),
                 )
             })?;
+
         // An agent or proxy with `require_request_header` answers only requests that have this.
         service.headers.insert("x-vault-request", HeaderValue::from_static("true"));
         // A standby that does not forward requests names the active node.
@@ -169,6 +172,7 @@ impl Vault {
             }
             return Err(VaultError::Refused { url: url.to_owned(), status, target, errors });
         }
+
         let response: DataResponse<T> = serde_json::from_slice(&content)
             .map_err(|error| VaultError::Malformed { url: url.to_owned(), error })?;
         Ok(Some(response.data))
@@ -181,6 +185,7 @@ impl Vault {
             let why = format!("{VERSION} is the number of a version, not {version:?}");
             return Err(SecretError::Unreadable(why));
         }
+
         let location = path(name).ok_or_else(not_found)?;
         let location = format!("data/{}{location}?version={version}", self.prefix);
         let stored = self.read::<SecretVersion>(&location).await?;
@@ -188,6 +193,7 @@ impl Vault {
         if self.as_text {
             return Ok(Secret::from([(name.to_owned(), content.get().to_owned())]));
         }
+
         let values = serde_json::from_str::<BTreeMap<String, Json>>(content.get());
         let values = values.map_err(|_| {
             SecretError::Unreadable(format!(
@@ -229,6 +235,7 @@ impl Vault {
                 let name = format!("{folder}{name}");
                 if name.ends_with('/') { folders.push(name) } else { names.push(name) }
             }
+
             if names.len() > SECRETS_MAX || folders_read + folders.len() > FOLDERS_MAX {
                 return Err(SecretError::Unreadable(format!(
                     "there are more than {SECRETS_MAX} secrets or {FOLDERS_MAX} folders; ask for secrets by name"
@@ -263,6 +270,7 @@ impl SecretStore for Vault {
             if names.is_empty() {
                 self.check_engine().await?;
             }
+
             let reading = names.into_iter().map(|name| async move {
                 match self.secret(&name, metadata).await {
                     Ok(secret) => Ok(Some((name, secret))),
@@ -293,9 +301,11 @@ fn tls(settings: &Settings<'_>) -> Result<Option<Arc<ClientTls>>, Issue> {
             .map(Some)
             .map_err(|e| settings.malformed("tlsServerName", &e.to_string()));
     }
+
     if roots.is_none() && peer.is_none() {
         return Ok(None);
     }
+
     let (name, roots) = roots.map_or(("tlsServerName", None), |(name, pem)| (name, Some(pem)));
     let tls = ClientTls::from_pem(roots.as_deref(), None, None);
     let tls = tls.and_then(|tls| match peer {

@@ -77,6 +77,7 @@ pub(crate) fn read(
     } else if !matches!(version[..], ["3", "0" | "1" | "2"]) {
         return Err(in_file(Cause::Version));
     }
+
     let is_3_0 = version[1] == "0";
     let importer = Importer::new(schemas, is_3_0, purpose);
     let mut reader = Reader { root, importer, purpose, entries: 0, name: String::new() };
@@ -86,6 +87,7 @@ pub(crate) fn read(
             operations.extend(reader.path_item(path, item).map_err(in_file)?);
         }
     }
+
     if purpose == Purpose::Compare {
         for (name, item) in root.get("webhooks").members() {
             for operation in reader.path_item(name, item).map_err(in_file)? {
@@ -146,9 +148,11 @@ impl<'a> Reader<'a> {
         if method.parse::<http::Method>().is_err() {
             return Err(Cause::Method);
         }
+
         let at = self.entry(at)?;
         self.check_spelling(item, typos::OF_OPERATION)?;
         self.check_spelling(at, typos::OF_OPERATION)?;
+
         let mut request = self.message(at.get("requestBody"))?;
         for parameter in item.get("parameters").items().chain(at.get("parameters").items()) {
             let parameter = self.entry(parameter)?;
@@ -162,18 +166,21 @@ impl<'a> Reader<'a> {
                     location: location.to_owned(),
                 });
             }
+
             let new = self.parameter(location, name, parameter)?;
             request
                 .parameters
                 .retain(|old| (&old.location, &old.name) != (&new.location, &new.name));
             request.parameters.push(new);
         }
+
         let mut responses = Vec::new();
         for (status, response) in at.get("responses").members() {
             if self.purpose == Purpose::Compare && !status.starts_with("x-") {
                 responses.push((status.to_uppercase(), self.message(response)?));
             }
         }
+
         let servers = [at, item, self.root]
             .into_iter()
             .filter_map(|owner| owner.value["servers"].as_array())

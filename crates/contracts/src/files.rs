@@ -67,6 +67,7 @@ impl Files {
         let leads_there = name == path || name.canonicalize().is_ok_and(|target| target == real);
         let name = if leads_there { name } else { path };
         self.names.borrow_mut().insert(name.to_owned());
+
         let already_read = self.trees.iter().find(|(_, file)| file.real.as_os_str() == real);
         let index = match already_read {
             Some((index, _)) => index,
@@ -87,6 +88,7 @@ impl Files {
         } else if self.bytes.get() > BYTES_MAX || self.trees.count() == FILES_MAX {
             return Err(Cause::TooLarge { mebibytes: BYTES_MAX >> 20, files: FILES_MAX });
         }
+
         let text = String::from_utf8(fs::read(path)?).or(Err(Cause::Encoding))?;
         let text = text.trim_start_matches('\u{feff}');
         match serde_json::from_str(text) {
@@ -96,6 +98,7 @@ impl Files {
             }
             Err(_) => {}
         }
+
         let values_max = if self.is_confined { CONFINED_VALUES_MAX } else { VALUES_MAX };
         // The reader of resource files does not fit: its limits are for small files, and in YAML 1.1 the country `NO` is false.
         let mut options = serde_saphyr::options! {
@@ -109,6 +112,7 @@ impl Files {
             },
         };
         options.alias_limits.max_total_replayed_events = values_max;
+
         let tree = serde_saphyr::from_str_with_options(text, options);
         match tree.map_err(|error| Cause::Yaml(Box::new(error)))? {
             // As a schema it would accept everything. It is what a failed template leaves, or a file that is being written.

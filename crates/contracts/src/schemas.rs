@@ -79,6 +79,7 @@ impl<'a> Importer<'a> {
             Value::Object(_) | Value::Null => {}
             other => return Err(Cause::NoSchema { value: other.clone() }),
         }
+
         let mut out = Map::new();
         if let Some(reference) = schema.text("$ref") {
             let id = self.add(schema.target(reference)?, reference);
@@ -87,6 +88,7 @@ impl<'a> Importer<'a> {
                 return Ok(out.into());
             }
         }
+
         if self.purpose == Purpose::Check {
             typos::check(schema.value, typos::OF_SCHEMA)?;
         }
@@ -120,6 +122,7 @@ impl<'a> Importer<'a> {
             };
             out.insert(keyword.to_owned(), value);
         }
+
         for (flag, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
             if out.get(flag).is_some_and(Value::is_boolean) && out.remove(flag) == Some(true.into())
             {
@@ -210,6 +213,7 @@ impl Schemas {
         }
         path.push(one);
         all.push(one);
+
         let nested = ["allOf", "anyOf", "oneOf", "not", "if", "then", "else"]
             .map(|keyword| list(&one[keyword]));
         let dependent = one["dependentSchemas"].as_object().into_iter().flat_map(Map::values);

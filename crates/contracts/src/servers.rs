@@ -34,6 +34,7 @@ impl Bases {
                 return Err(Cause::TooManyBases(BASES_MAX));
             }
         }
+
         if bases.listed.is_empty() {
             bases.listed.insert(String::new());
         }
@@ -90,6 +91,7 @@ fn expand(url: &str, choices: impl Fn(&str, &str) -> BTreeSet<String>) -> Vec<St
         });
         urls = longer.take(OPEN_MAX + 1).collect();
     }
+
     let tidy = |url: &String| {
         let segments = path(url).split('/').filter(|segment| !matches!(*segment, "" | "."));
         segments.flat_map(|segment| ["/", segment]).collect()

@@ -36,6 +36,7 @@ pub(crate) async fn served_object(
     if !request["object"]["metadata"].is_object() {
         return Ok(None);
     }
+
     let name = request["namespace"].as_str().unwrap_or_default();
     // Not from the watch: the namespace may have been created or labelled a moment ago, and a pod is admitted only once.
     let namespace = context.api.get(NAMESPACE, "", name).await?;

@@ -85,6 +85,7 @@ impl Credentials {
         params.use_authority_key_identifier_extension = true;
         params.not_before = date(now.minus(BACKDATING));
         params.not_after = date(now.plus(LIFETIME));
+
         let issuer = Issuer::from_ca_cert_pem(&root.certificate, KeyPair::from_pem(&root.key)?)?;
         let chain = vec![params.signed_by(&key, &issuer)?.der().clone()];
         let mut tls = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

@@ -75,6 +75,7 @@ pub(crate) fn definition(kind: Kind, conversion: &Value) -> Value {
             "versions": [version(kind, kind.version)],
         },
     });
+
     if kind == SUBSCRIPTION {
         definition["spec"]["versions"] =
             json!([version(kind, "v1alpha1"), version(kind, kind.version)]);
@@ -100,6 +101,7 @@ pub(crate) fn changes(installed: &Value, wanted: &Value, is_starting: bool) -> O
     } else {
         &[]
     };
+
     let mut changes = Value::Null;
     for field in fields {
         if !wanted[field].is_null() && installed[field] != wanted[field] {

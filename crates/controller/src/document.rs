@@ -17,6 +17,7 @@ pub fn document(object: &Value) -> Value {
         metadata.insert("annotations".to_owned(), json!({ DEFINED_ELSEWHERE: names }));
     }
     fields.insert("metadata".to_owned(), metadata.into());
+
     let mut document = Value::Object(fields);
     let auth = &object["auth"];
     let names_no_store = auth["secretStore"].is_null() || auth["secretStore"] == "";

@@ -116,6 +116,7 @@ impl Installation {
         for kind in [MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS] {
             watches.push(api.watch(kind, Selection::named(settings.webhook_configuration())));
         }
+
         for kind in KINDS {
             watches.push(api.watch(DEFINITION, Selection::named(definitions::name(kind))));
         }
@@ -128,6 +129,7 @@ impl Installation {
         if current.is_due(self.api.world.wall()) {
             credentials.send_replace(self.issue(current.root.clone())?);
         }
+
         let root = self.root(Some(&current.root)).await?;
         if root != current.root {
             credentials.send_replace(self.issue(root.clone())?);
@@ -156,6 +158,7 @@ impl Installation {
             self.api.create(SECRET, &secret).await?;
             return Ok(root);
         };
+
         if secret["data"].is_null() {
             secret["data"] = Root::generate()?.secret_data();
             self.api.replace(SECRET, &secret).await?;
@@ -176,6 +179,7 @@ impl Installation {
             {
                 webhook["clientConfig"]["caBundle"] = root.bundle().into();
             }
+
             if wanted != installed {
                 self.api.replace(kind, &wanted).await?;
             }
@@ -200,6 +204,7 @@ impl Installation {
                 self.api.merge(DEFINITION, "", &name, &patch).await?;
                 tracing::info!("updated the definition {name}");
             }
+
             if !definitions::is_established(&installed) {
                 outcome = Err(InstallError::NotEstablished(name));
             }

@@ -90,6 +90,7 @@ impl<'a> Election<'a> {
         if !self.observed.may_take(&lease, &settings.pod_name, world.mono()) {
             return Ok(false);
         }
+
         lease["spec"] = spec;
         api.replace(LEASE, &lease).await?;
         Ok(true)

@@ -97,6 +97,7 @@ mod tests {
         );
         let list: ObjectList<Object> = serde_json::from_str(&list).unwrap();
         assert_eq!(json!(list.items), json!([marked, good]));
+
         let event: WatchEvent<Object> =
             serde_json::from_str(&format!(r#"{{"type":"ADDED","object":{deep}}}"#)).unwrap();
         assert_eq!(json!(event)["object"], marked);

@@ -129,6 +129,7 @@ impl Routes {
         if response["allowed"] == false {
             self.context.metrics.refusals.inc();
         }
+
         response["uid"] = request["uid"].clone();
         let review = json!({ "apiVersion": review["apiVersion"], "kind": review["kind"], "response": response });
         server::json(StatusCode::OK, &review)

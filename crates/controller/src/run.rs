@@ -53,6 +53,7 @@ pub fn run(
             connections: TaskTracker::new(),
         };
         plain.clone().start(listen(settings.metrics_port).await?);
+
         let (credentials, namespaces) = tokio::select! {
             started = join(installation::start(&api, &settings), Namespaces::watch(&api)) => started,
             () = &mut shutdown => return Ok(()),
@@ -70,11 +71,13 @@ pub fn run(
             credentials: credentials.clone(),
         });
         services::start(&context);
+
         let gateways = gateways::start(Arc::clone(&context));
         let resources = resources::start(Arc::clone(&context), check, gateways);
         let handler = Arc::new(Routes::new(Arc::clone(&context), injector, Arc::clone(&resources)));
         let secure = Server { handler, credentials: Some(credentials), ..plain.clone() };
         secure.start(listen(context.settings.port).await?);
+
         // A replica that cannot read the resources must not replace one that can.
         tokio::select! {
             () = resources.listed.notified() => {}

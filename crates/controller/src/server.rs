@@ -79,6 +79,7 @@ impl Server {
                     continue;
                 }
             };
+
             let server = self.clone();
             let task = self.connections.track_future(async move {
                 if let Err(error) = server.serve(stream, peer.ip()).await {
@@ -106,6 +107,7 @@ impl Server {
             }
             None => Either::Right(stream),
         };
+
         let handler = Arc::clone(&self.handler);
         let service =
             service_fn(move |request| -> BoxFuture<'static, Result<Response<Body>, Infallible>> {

@@ -70,15 +70,18 @@ async fn reconcile(context: &Context, workloads: &[Watched], services: &Watched)
             owners.entry(key).or_default().push(workload);
         }
     }
+
     for service in services.all() {
         owners
             .entry((api::namespace(&service).to_owned(), api::name(&service).to_owned()))
             .or_default();
     }
+
     for ((namespace, name), owners) in owners {
         if !context.is_leader() || !context.namespaces.is_served(&namespace) {
             continue;
         }
+
         let existing = services.get(&namespace, &name);
         // After a conflict, either the watch is behind or the name is taken.
         if let Err(error) = write(context, &name, &owners, existing.as_deref()).await
@@ -145,6 +148,7 @@ fn service(name: &str, owners: &[Arc<Value>]) -> Option<Value> {
     .map(|(name, port, target, protocol)| {
         json!({ "name": name, "port": port, "targetPort": target, "protocol": "TCP", "appProtocol": protocol })
     });
+
     Some(json!({
         "metadata": {
             "namespace": api::namespace(workload),
@@ -174,6 +178,7 @@ fn service_annotations(pod: &Value, id: &str, metrics_port: u16) -> Value {
             ("prometheus.io/path", "/"),
         ]);
     }
+
     let keys = Vec::from_iter(annotations.keys().copied()).join(",");
     let mut annotations = json!(annotations);
     annotations[OWN_ANNOTATIONS] = keys.into();

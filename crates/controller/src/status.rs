@@ -77,6 +77,7 @@ pub(crate) async fn event(
     let content = json!([metadata["uid"], metadata["generation"], reason, message]).to_string();
     let mut involved = api::owner_reference(object);
     involved["namespace"] = metadata["namespace"].clone();
+
     let now = format!("{:.0}", timestamp(context.world.wall()));
     let event = json!({
         "metadata": {
@@ -95,6 +96,7 @@ pub(crate) async fn event(
         "lastTimestamp": now,
         "count": 1,
     });
+
     if let Err(error) = context.api.create(EVENT, &event).await
         && !error.is_conflict()
     {

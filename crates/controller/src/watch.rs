@@ -175,6 +175,7 @@ impl Cache {
                 }
                 Err(error) => error,
             };
+
             let code = status_code(&error);
             match code {
                 Some(404) => self.clear_if_uninstalled(api).await,
@@ -186,6 +187,7 @@ impl Cache {
                     is_reported = true;
                 }
             }
+
             // A broken connection is resumed. A refusal may be about our version, as after a restore of etcd.
             if code.is_some() {
                 events = self.events(api);
@@ -298,6 +300,7 @@ mod tests {
         };
         cache.apply(Event::InitApply(object("first")));
         assert!(!watched.is_synced());
+
         cache.apply(Event::InitDone);
         for name in ["of-a-broken-list", "second"] {
             cache.apply(Event::Init);

@@ -24,6 +24,7 @@ impl Capacity {
         if self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
             return Ok(true);
         }
+
         // Count outside any transaction, which would conflict with every change of the rows that it read.
         let snapshot = space.snapshot(Level::Local).await?;
         let mut total = count;
@@ -36,6 +37,7 @@ impl Capacity {
                 _ => break,
             }
         }
+
         // Reserve only a part of the free room: other processes add rows as well.
         self.0.store((max - total) / 8, Ordering::Relaxed);
         Ok(true)

@@ -74,6 +74,7 @@ pub fn write(folder: &Path, credentials: &Credentials) -> io::Result<()> {
         file.as_file().sync_all()?;
         written.push((name, file));
     }
+
     // The runtimes of a host renew at the same time, and the key of one must not end up beside the certificate of another.
     let _locked = fs::File::open(folder).inspect(|folder| drop(folder.lock()))?;
     for (name, file) in written {

@@ -91,9 +91,11 @@ async fn enrol(
         namespace: namespace.to_owned(),
         app_id: app_id.to_owned(),
     };
+
     let mut request = Request::new(body::full(message.encode_to_vec()));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::from_static(ENROL_PATH);
+
     let deadline = Deadline::after(&**world, RESPONSE_TIMEOUT);
     let response = channel.send(request, deadline).await.map_err(|error| {
         let text = error.to_string();

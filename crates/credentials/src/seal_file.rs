@@ -29,6 +29,7 @@ pub fn load_or_create(
     if open {
         return Err(failed(io::Error::other("other users can read it")));
     }
+
     match fs::read_to_string(&path) {
         Ok(text) => read(&text).ok_or_else(|| failed(io::ErrorKind::InvalidData.into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -89,6 +90,7 @@ mod tests {
         let mode = fs::metadata(data.join(NAME)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+
         fs::write(data.join(NAME), "short").unwrap();
         assert_eq!(load_or_create(&data).unwrap_err().code(), "OUTR-0034");
         fs::write(data.join(NAME), "0".repeat(64)).unwrap();

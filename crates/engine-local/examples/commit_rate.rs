@@ -58,6 +58,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let looped = bare.serve(&world, writers, turn.log_bytes(1)).await?;
             found.push((turn, alone, looped));
         }
+
         let median = |of: &dyn Fn(&(Turn, f64, f64)) -> f64| {
             let mut all: Vec<f64> = found.iter().map(of).collect();
             all.sort_by(f64::total_cmp);
@@ -76,6 +77,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             median(&|(turn, ..)| turn.p99),
         );
     }
+
     println!("{:?}", engine.stats());
     println!("resident memory: {}", resident());
     engine.close().await;
@@ -141,6 +143,7 @@ async fn run(
         let _task: outrigger_kernel::TaskHandle = world.spawn("writer", Box::pin(task));
     }
     drop(done);
+
     // Ends when the last writer has dropped its sender.
     let _ended: Option<()> = finished.recv().await;
     let seconds = world.mono().since(began).as_secs_f64();
@@ -231,6 +234,7 @@ impl Bare {
             let _task: outrigger_kernel::TaskHandle = world.spawn("writer", Box::pin(task));
         }
         drop(to_loop);
+
         let count = tokio::task::spawn_blocking(move || served.join()).await?;
         let count = count.map_err(|_| "the loop has panicked")??;
         Ok(count as f64 / world.mono().since(began).as_secs_f64())
@@ -248,6 +252,7 @@ impl Bare {
                 waiting.push(done);
                 next = requests.try_recv().ok();
             }
+
             at = if at + batch.len() as u64 > BARE_BYTES { 0 } else { at };
             self.0.write_all_at(&batch, at)?;
             self.0.sync_data()?;

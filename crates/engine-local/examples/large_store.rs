@@ -47,6 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         "read" => read(&engine, &world, keys, Duration::from_secs(seconds)).await?,
         _ => return Err("fill, read or expire".into()),
     }
+
     println!("{:?}", engine.stats());
     println!("resident memory: {}", resident());
     // Exit without closing, so that the next run opens a crashed store.
@@ -99,6 +100,7 @@ async fn read(
             }
         }
     };
+
     let _writer: outrigger_kernel::TaskHandle = world.spawn("writer", Box::pin(writing));
     let mut took = Vec::new();
     while world.mono() < until {
@@ -133,6 +135,7 @@ async fn expire(
         world.jump_wall(i64::try_from(ahead)?);
         return measure_during_expiry(engine, world, Wall(last)).await;
     }
+
     let first = world.wall().0 + 60_000;
     let last = first + within_ms.max(1) - 1;
     for piece in 0..keys / 1_000 {
@@ -144,6 +147,7 @@ async fn expire(
         let writes = (piece * 1_000..piece * 1_000 + 1_000).map(write).collect();
         engine.commit(Transaction { writes, ..Transaction::default() }).await?;
     }
+
     let value = Bytes::from([first.to_le_bytes(), last.to_le_bytes()].concat());
     let mark = Write::Put { key: Bytes::from_static(MARK), value, expires_at: None };
     let transaction = Transaction { writes: vec![mark], ..Transaction::default() };
@@ -163,6 +167,7 @@ async fn measure_during_expiry(
     let mut behind = 0;
     let mut gone = None;
     let before = engine.stats();
+
     while world.wall().0 < last.0 + 1_000 || gone.is_none() {
         let began = world.mono();
         let key = Bytes::from_static(b"beside");
@@ -175,11 +180,13 @@ async fn measure_during_expiry(
         if time >= last {
             gone.get_or_insert_with(|| world.wall().0.saturating_sub(last.0));
         }
+
         let began = world.mono();
         engine.snapshot(Level::Linearizable).await?.get(MARK).await?;
         reads.push(world.mono().since(began).as_micros());
         world.sleep(Duration::from_millis(2)).await;
     }
+
     println!(
         "{} commits: {}; {} reads: {}; time at most {behind} ms late, all gone {} ms after the last was due; {} bytes of log",
         took.len(),

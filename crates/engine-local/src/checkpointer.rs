@@ -217,6 +217,7 @@ impl Checkpointer {
                     tasks.needs_compaction = true;
                 }
             }
+
             if std::mem::take(&mut tasks.lacks_room) {
                 let is_running = |tasks: &mut Tasks| !tasks.is_stopped;
                 self.wakeup.wait_while_for(&mut tasks, is_running, DISK_FULL_RETRY_DELAY);
@@ -224,6 +225,7 @@ impl Checkpointer {
             if tasks.is_stopped {
                 return;
             }
+
             let retired = std::mem::take(&mut tasks.retired);
             drop(tasks);
             drop(retired);
@@ -314,6 +316,7 @@ impl Checkpointer {
         if planted::is(Bug::ReleaseBeforeIndex) {
             self.history.release(&position, self.log_bytes_kept);
         }
+
         match index.apply(sealed.layer.iter(), checkpoint, pace) {
             Ok(view) => {
                 self.release(index);

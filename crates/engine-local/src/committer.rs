@@ -166,6 +166,7 @@ impl Committer {
         if let Some(found) = input.found_expiries.take() {
             self.expiry_lookup.note(found);
         }
+
         self.expiry_lookup.take(&mut self.sequencer, &self.shared.time);
         match input.idle_task.take() {
             Some(IdleTask::Flush) => batch.writes_mark = true,
@@ -176,18 +177,21 @@ impl Committer {
             }
             None => {}
         }
+
         let wall = self.shared.time.wall(&*self.world);
         let mono = self.world.mono();
         if self.stack.active.is_empty() {
             self.layer_begun = mono;
         }
         batch.seals |= mono.since(self.layer_begun) >= LAYER_AGE_MAX;
+
         let now = self.shared.time.decide(wall, |now| {
             let transactions = input.commits.iter().map(|(_, queued)| &queued.transaction);
             transactions
                 .filter_map(|transaction| self.sequencer.valid_until(transaction, now))
                 .min()
         });
+
         let now = now.max(wall);
         let reached = match self.shared.failure.reason() {
             Some(reason) => Err(CommitError::Unavailable(format!("{reason}; restart the process"))),
@@ -195,6 +199,7 @@ impl Committer {
         };
         self.is_behind = matches!(reached, Ok(Advanced::Behind));
         self.fold_empty_range();
+
         let mut lacks_room = matches!(reached, Ok(Advanced::LogFull(_)));
         for (bytes, queued) in input.commits.drain(..) {
             // A commit must not see a key that a reader may have seen expired. Other commits need not wait for a mass
@@ -203,6 +208,7 @@ impl Committer {
                 self.pending.push_back((bytes, queued));
                 continue;
             }
+
             let result = match &reached {
                 Err(refusal) => Err(refusal.clone()),
                 Ok(Advanced::LogFull(reason)) if self.needs_time(&queued.transaction, now) => {
@@ -217,6 +223,7 @@ impl Committer {
                 Lane::Bulk => batch.capacity.bulk += QueueCapacity::units(bytes),
             }
         }
+
         if lacks_room {
             self.make_room(mono);
         }
@@ -232,6 +239,7 @@ impl Committer {
         if batch.seals || lacks_room || self.fullness() >= self.layer_bytes_max {
             self.seal(batch);
         }
+
         if batch.flush != Flush::No || batch.has_changes() {
             batch.frame = std::mem::replace(&mut self.frame, self.shared.frames.take());
             self.headroom.promise(batch.frame.len());
@@ -241,6 +249,7 @@ impl Committer {
                 self.logged_bytes += batch.frame.len();
             }
         }
+
         let last = self.last();
         batch.last = last.revision;
         let published = (self.generation, last.revision);
@@ -251,6 +260,7 @@ impl Committer {
             let generation = self.generation;
             batch.next_state = Some(NextState { last, next_due, stack, generation });
         }
+
         batch.expiry_request =
             self.expiry_lookup.bound(&mut self.sequencer, &self.shared.time, &self.stack);
         self.shared.statistics.note_memory(&self.stack);
@@ -280,6 +290,7 @@ impl Committer {
                 batch.load.close();
                 return Ok(Advanced::Behind);
             }
+
             let step = self.sequencer.advance(now, mono, &self.stack);
             let step = step.map_err(|error| CommitError::Unavailable(error.to_string()))?;
             let Some(plan) = step else { return Ok(Advanced::Now) };
@@ -317,6 +328,7 @@ impl Committer {
         if let Some(reason) = self.lacks_room(bytes, &transaction, mono) {
             return Err(CommitError::Full(reason));
         }
+
         let writes = !transaction.writes.is_empty();
         let wants_flush = writes && transaction.durability == Durability::Flush;
         let plan = self.sequencer.sequence(mono, transaction, &self.stack)?;
@@ -328,6 +340,7 @@ impl Committer {
             (false, _) => Flush::No,
         };
         batch.flush = batch.flush.max(flush);
+
         // An empty plan need not be logged, but its result still waits for the earlier plans that it depends on.
         if !plan.is_empty() {
             batch.commits += 1;
@@ -347,6 +360,7 @@ impl Committer {
         if transaction.writes.is_empty() || self.is_duplicate(transaction) {
             return None;
         }
+
         let frees = transaction.frees_space();
         let refusal = if frees {
             None
@@ -383,6 +397,7 @@ impl Committer {
         {
             return;
         }
+
         let layer = std::mem::take(&mut self.stack.active);
         self.stack.sealed = Some(layer.clone());
         self.generation += 1;

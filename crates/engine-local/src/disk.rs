@@ -154,6 +154,7 @@ mod tests {
         assert_eq!(file.read_at(&mut bytes, 0).unwrap_err().kind(), ErrorKind::UnexpectedEof);
         file.set_length(2).unwrap();
         assert_eq!(file.length().unwrap(), 2);
+
         disk.rename("a", "b").unwrap();
         file.write_at(b"xy", 0).unwrap();
         file.sync().unwrap();

@@ -110,6 +110,7 @@ impl Engine {
         committer.finish(&mut batch);
         self.pipeline.return_committer(committer);
         writer.write(&mut batch);
+
         let publisher = self.pipeline.exchange(writer, batch.results.len())?;
         self.publish(&publisher, batch);
         self.pipeline.return_publisher(publisher);
@@ -156,6 +157,7 @@ impl Engine {
         self.run_empty_batch(&mut stages, Some(IdleTask::Seal));
         self.checkpointer.finish();
         self.run_empty_batch(&mut stages, None);
+
         let Stages { committer, writer, publisher } = stages;
         drop(committer);
         if self.shared.failure.happened() {
@@ -164,6 +166,7 @@ impl Engine {
             writer.close();
         }
         self.end();
+
         // This releases the folder's lock, unless readers still hold views.
         drop(publisher);
         self.pipeline.notify_closed();

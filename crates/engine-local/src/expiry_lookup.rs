@@ -142,6 +142,7 @@ pub(crate) fn find(
     let WantedExpiries { from, stack: Stack { active, sealed, index } } = wanted;
     let nearest = Nearest::new(Some(from.clone()), FOUND_MAX);
     let mut search = Search { nearest, seen: 0, serve_others, is_cancelled: false };
+
     // Scan the keys from the horizon's key on first: enough of them may expire at the horizon's own instant.
     let (_, first_key) = from;
     let behind = KeyRange { start: first_key.clone(), end: None };
@@ -227,6 +228,7 @@ impl ExpiryLookup {
                     return !self.is_requested && has_excess;
                 }
             }
+
             // The horizon must not move before a time that a reader has seen.
             if !sequencer.latest_expiry().is_some_and(|last| time.lower_horizon(last)) {
                 return false;

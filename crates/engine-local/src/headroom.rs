@@ -114,6 +114,7 @@ impl Headroom {
             self.credit_bytes -= bytes;
             return None;
         }
+
         // If the free space is unknown, accept: the write itself will fail on a full disk.
         let room = self.disk.room().ok()?;
         let free_bytes = room.free_bytes;
@@ -131,6 +132,7 @@ impl Headroom {
                 self.location.display()
             ));
         }
+
         // Logged data is written again to the index, so query again after a quarter of the available space.
         self.credit_bytes = (free_bytes - reserve_bytes) / 4;
         None

@@ -182,6 +182,7 @@ impl<T> Lanes<T> {
                 return;
             }
         }
+
         let room = self.bounds.batch_bytes_max.saturating_sub(load.small_bytes);
         let took = self.small.take(room, load.commits_left(), taken);
         self.small_now |= took > 0;
@@ -219,6 +220,7 @@ impl<T> Queue<T> {
             std::mem::swap(&mut self.waiting, taken);
             return std::mem::take(&mut self.bytes);
         }
+
         let mut took = 0;
         let mut left = commits_max;
         while left > 0

@@ -117,6 +117,7 @@ impl Layer {
         if !self.has_ranges {
             return None;
         }
+
         let mut path = self.tree.seek(&*self.arena, key);
         let is_key = |slot: &u32| self.arena.key(*slot) == key;
         if path.slot().filter(is_key).is_none() && !path.retreat() {
@@ -175,6 +176,7 @@ impl Layer {
             return;
         }
         self.has_ranges = true;
+
         let mut start = Key::from(&range.start[..]);
         let mut end = range.end.as_deref().map(Key::from);
         let reached: Vec<Key> = self.range(range).map(|(start, _)| start.clone()).collect();

@@ -121,6 +121,7 @@ impl Local {
         let Store { log, index, stack, sequencer } =
             store::open(&location, store::FORMAT, &*world, options, preparation)?;
         warn_of_clock(path, sequencer.time(), world.wall());
+
         let last = Committed { revision: sequencer.revision(), time: sequencer.time() };
         let next_due = sequencer.next_due();
         let hints = Arc::new(Hints::default());
@@ -135,6 +136,7 @@ impl Local {
             frames: FramePool::default(),
             statistics: EngineCounters::begun_at(world.mono()),
         });
+
         let history = log.history();
         let log_counters = log.counters();
         let index_bytes_written = index.bytes_written.clone();
@@ -158,6 +160,7 @@ impl Local {
             history.clone(),
             options.log_bytes_kept,
         );
+
         Ok(Arc::new(Engine {
             pipeline,
             checkpointer,
@@ -247,6 +250,7 @@ impl Local {
         let time = &self.engine.shared.time;
         let wall = time.wall(&*self.engine.world);
         self.until_known(wall).await?;
+
         let now = time.reachable(wall);
         let view = self.current()?;
         if !view.is_due(now) {
@@ -259,6 +263,7 @@ impl Local {
                 return Ok(view);
             }
         }
+
         // The committer is stalled or has failed: advance time without it, unless that contradicts a batch in progress.
         while !time.pass(now) && !self.engine.shared.failure.happened() {
             self.until_known(now).await?;
@@ -274,6 +279,7 @@ impl Local {
         if !shared.time.is_held(time) {
             return Ok(());
         }
+
         let mut raised = shared.time.raised();
         let mut views = shared.view.subscribe();
         let mut failed = shared.failure.subscribe();
@@ -304,6 +310,7 @@ impl Local {
         if let Ok(reached) = within(&*self.engine.world, deadline, reached).await {
             return reached.is_ok();
         }
+
         let time = &self.engine.shared.time;
         time.note_stall();
         // The committer may have finished its batch just before the stall was recorded.
@@ -422,6 +429,7 @@ impl KeySpace for Local {
             let take = move || {
                 let _ignored: Result<(), _> = done.send(backup::take(&source, &target));
             };
+
             // A separate thread: a backup may take as long as reading everything.
             let started = thread::Builder::new().name("backup".to_owned()).spawn(take);
             started.map_err(|error| ReadError::Unavailable(error.to_string()))?;

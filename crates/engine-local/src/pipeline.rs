@@ -174,6 +174,7 @@ impl Pipeline {
             allows_inline: false,
             blocks_caller: false,
         };
+
         let capacity_units = [options.small_queue_bytes_max, options.bulk_queue_bytes_max]
             .map(|bytes| QueueCapacity::units(bytes).min(Semaphore::MAX_PERMITS));
         Self {
@@ -236,6 +237,7 @@ impl Pipeline {
             return Err(queued);
         }
         state.lanes.push(bytes, queued);
+
         // Wake a worker that sleeps with a long timeout, so that it switches to the short timeout.
         let wakes = state.idle_stage != IdleStage::Nothing && state.idle > 0;
         let begun = state.begin(load, input);
@@ -298,6 +300,7 @@ impl Pipeline {
             if let Some(stages) = state.begin_close() {
                 return WorkerTask::Close(stages);
             }
+
             let timeout = match state.idle_stage {
                 IdleStage::Nothing => Some(IDLE_FLUSH_AFTER),
                 IdleStage::Flushed => Some(self.idle_after),
@@ -305,6 +308,7 @@ impl Pipeline {
             };
             let before = (state.begun, state.idle_stage);
             state.idle += 1;
+
             let elapsed = match timeout {
                 Some(timeout) => self.work.wait_for(&mut state, timeout).timed_out(),
                 None => {
@@ -314,6 +318,7 @@ impl Pipeline {
             };
             state.idle -= 1;
             state.is_notified = false;
+
             // The engine is idle only if no batch began, and no other worker took this idle step, during the wait.
             if elapsed && before == (state.begun, state.idle_stage) {
                 if std::mem::take(&mut state.blocks_caller) {
@@ -350,9 +355,11 @@ impl Pipeline {
             if state.phase == Phase::Over {
                 return Next::Over;
             }
+
             // Callers that are receiving results will soon commit again; a batch that left before them would make them
             // wait for its flush.
             let is_early = load.commits() * 2 < state.publishing_commits;
+
             // Take the commits that arrived while this worker slept, and then write, so that the disk does not idle.
             let is_last_chance = state.writer.is_some() && !is_early && load.start_last_chance();
             if (state.writer.is_none() || is_early || is_last_chance)
@@ -396,6 +403,7 @@ impl Pipeline {
             if state.phase == Phase::Over {
                 return None;
             }
+
             if let Some(publisher) = state.publisher.take() {
                 state.writer = Some(writer);
                 state.publishing_commits = commits;

@@ -70,12 +70,14 @@ pub(crate) fn encode_plan_after(plan: &Plan, base: &mut DeltaBase, out: &mut Vec
     put_number(revision.wrapping_sub(base.revision), out);
     put_number(zigzag(time.0.wrapping_sub(base.time.0)), out);
     *base = DeltaBase { revision, time };
+
     let id_flag = if plan.id.is_some() { PLAN_HAS_ID } else { 0 };
     let clears_flag = if plan.clears.is_empty() { 0 } else { PLAN_HAS_CLEARS };
     out.push(id_flag | clears_flag);
     if let Some(CommitId(id)) = &plan.id {
         out.extend_from_slice(id);
     }
+
     if !plan.clears.is_empty() {
         put_length(plan.clears.len(), out);
         for KeyRange { start, end } in &plan.clears {
@@ -89,6 +91,7 @@ pub(crate) fn encode_plan_after(plan: &Plan, base: &mut DeltaBase, out: &mut Vec
             }
         }
     }
+
     put_length(plan.changes.len(), out);
     for Change { key, value } in &plan.changes {
         let kind = match value {
@@ -98,6 +101,7 @@ pub(crate) fn encode_plan_after(plan: &Plan, base: &mut DeltaBase, out: &mut Vec
         };
         put_number((key.len() as u64) << 2 | kind, out);
         out.extend_from_slice(key);
+
         let Some(value) = value else { continue };
         debug_assert_eq!(value.revision, revision, "a value's revision is its plan's");
         put_bytes(&value.bytes, out);
@@ -118,6 +122,7 @@ pub(crate) fn decode_plan_after(
     let revision = base.revision.wrapping_add(take_number(bytes)?);
     let time = Wall(base.time.0.wrapping_add(unzigzag(take_number(bytes)?)));
     *base = DeltaBase { revision, time };
+
     let flags = take_flags(bytes, PLAN_HAS_ID | PLAN_HAS_CLEARS)?;
     let id = if flags & PLAN_HAS_ID == 0 { None } else { Some(CommitId(take_array(bytes)?)) };
     let clears = if flags & PLAN_HAS_CLEARS == 0 { Vec::new() } else { take_clears(bytes)? };
@@ -130,6 +135,7 @@ pub(crate) fn decode_plan_after(
         if kind > CHANGE_EXPIRING {
             return Err(Malformed("a change of an unknown kind"));
         }
+
         let value = if kind == CHANGE_DELETED {
             None
         } else {
@@ -151,6 +157,7 @@ fn take_clears(bytes: &mut &[u8]) -> Result<Vec<KeyRange>, Malformed> {
     if count == 0 {
         return Err(Malformed("an empty list of cleared ranges"));
     }
+
     let mut clears = Vec::with_capacity(count.min(RESERVED_MAX));
     for _ in 0..count {
         let length = take_number(bytes)?;
@@ -199,6 +206,7 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Value, Option<ValuePointer>
     if !is_separated {
         return Ok((Value { bytes: Bytes::copy_from_slice(rest), revision, expires_at }, None));
     }
+
     let pointer = ValuePointer {
         file: take_number(&mut rest)?,
         at: take_number(&mut rest)?,
@@ -315,6 +323,7 @@ fn take_number(bytes: &mut &[u8]) -> Result<u64, Malformed> {
         if shift == 63 && byte > 1 {
             break;
         }
+
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             let needless = byte == 0 && shift > 0;

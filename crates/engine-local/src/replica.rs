@@ -98,6 +98,7 @@ fn open_at(
         options.reserve_bytes,
         log.space_budget(),
     );
+
     let records = mem::take(&mut log.records);
     let unmarked = records.is_empty().then(|| disk.clone());
     let log_counters = log.counters();

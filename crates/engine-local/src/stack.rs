@@ -306,6 +306,7 @@ impl Iterator for Overlay<'_> {
                     if !first {
                         return self.take_ahead();
                     }
+
                     if lower.is_some_and(|lower| lower[..] == start[..]) {
                         self.ahead = None;
                     }

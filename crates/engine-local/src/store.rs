@@ -120,6 +120,7 @@ fn find(location: &Location<'_>, format_max: u32) -> Result<Option<[u8; 16]>, Op
         FolderContent::Nothing => return Ok(None),
         FolderContent::Unfinished => {}
     }
+
     let failed = |error| from_io(location.path, error);
     for name in location.disk.list().map_err(failed)?.iter().filter(|name| is_store_file(name)) {
         location.disk.remove(name).map_err(failed)?;
@@ -140,6 +141,7 @@ fn read_format(location: &Location<'_>, format_max: u32) -> Result<[u8; 16], Ope
     let length = file.length().map_err(failed)?.min(FORMAT_BYTES_MAX);
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
     file.read_at(&mut bytes, 0).map_err(failed)?;
+
     let text = String::from_utf8_lossy(&bytes);
     let unreadable = || damaged(location.path, format!("the file {FORMAT_FILE} says {text:?}"));
     let mut words = text.split_whitespace();
@@ -149,6 +151,7 @@ fn read_format(location: &Location<'_>, format_max: u32) -> Result<[u8; 16], Ope
     if name != Some(FORMAT_NAME) {
         return Err(unreadable());
     }
+
     let version = version.and_then(|text| text.parse().ok());
     let path = location.path.to_owned();
     match version.ok_or_else(unreadable)? {
@@ -187,6 +190,7 @@ pub(crate) fn create(
     format.write_at(text.as_bytes(), 0).map_err(failed)?;
     format.sync().map_err(failed)?;
     location.disk.sync_folder().map_err(failed)?;
+
     let log_options = log_options(options, preparation);
     let log = Log::create(location.disk.clone(), id.to_be_bytes(), log_options)
         .map_err(|error| from_log(location.path, error))?;
@@ -229,10 +233,12 @@ fn recover(
         if let Some(id) = plan.id {
             ids.push((id, plan.committed));
         }
+
         let changes = plan.changes.into_iter();
         expiring.extend(changes.filter_map(|change| Some((change.value?.expires_at?, change.key))));
         Ok::<(), LogError>(())
     };
+
     let log_options = log_options(options, preparation);
     let from = checkpoint.log;
     let opened =
@@ -245,11 +251,13 @@ fn recover(
             "the end of the log was cut off: a write that was never finished"
         );
     }
+
     // The revisions of a cluster are decided by its leader alone.
     if !opened.clean && log.records.is_empty() && !planted::is(Bug::ReuseRevisions) {
         last.revision += UNWRITTEN_REVISIONS_MAX;
         skip_revisions(&mut log, last).map_err(|error| from_io(location.path, error))?;
     }
+
     // After this sync the store no longer counts as cleanly closed, whatever happens.
     log.sync().map_err(|error| from_io(location.path, error))?;
     let mut sequencer = Sequencer::new(last.revision, last.time);
@@ -284,6 +292,7 @@ fn restore_expiries(
             nearest.offer(at, &key);
         }
     }
+
     let expiry_lookup::FoundExpiries { expiries, horizon } = nearest.found();
     for (at, key) in expiries {
         sequencer.restore_expiry(&key, at);
@@ -313,6 +322,7 @@ pub(crate) fn verify(location: &Location<'_>) -> Result<Checked, OpenError> {
             return Err(damaged(location.path, format!("the file {FORMAT_FILE} is missing")));
         }
     };
+
     let (checkpoint, rows) =
         index::verify(location.disk).map_err(|error| from_index(location.path, error))?;
     let log = log::verify(location.disk, id, checkpoint.log)

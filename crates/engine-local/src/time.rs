@@ -205,6 +205,7 @@ mod tests {
         assert_eq!(time.shown(), Wall(29));
         time.begin();
         assert_eq!(time.decide(Wall(50), |_| None), Wall(29));
+
         time.end();
         assert!(!time.lower_horizon(Wall(29)), "a reader may have seen that");
         let raised = time.raised();

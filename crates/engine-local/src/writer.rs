@@ -66,6 +66,7 @@ impl Writer {
             self.unflushed_since.get_or_insert_with(|| self.world.mono());
             self.log.append(&mut batch.frame)?;
         }
+
         let waited_for = match batch.flush {
             Flush::Yes => true,
             Flush::Before => self.unflushed_since.is_some(),
@@ -75,6 +76,7 @@ impl Writer {
         if waited_for || batch.writes_mark || self.is_overdue() {
             self.flush(waited_for)?;
         }
+
         if batch.sealed.is_some() && !planted::is(Bug::CheckpointAheadOfLog) {
             // The checkpoint will claim that the log is on disk up to here, marks included.
             self.log.sync()?;

@@ -139,6 +139,7 @@ fn killed_while_the_store_is_made() {
         while !dir.exists() {
             std::thread::yield_now();
         }
+
         std::thread::sleep(Duration::from_micros(round * 700));
         child.kill().unwrap();
         child.wait().unwrap();
@@ -148,6 +149,7 @@ fn killed_while_the_store_is_made() {
             engine.commit(Transaction { writes, ..Transaction::default() }).await.unwrap();
             engine.close().await;
         });
+
         let names = std::fs::read_dir(&dir).unwrap().flatten().map(|entry| entry.file_name());
         let unfinished: Vec<_> = names.filter(|name| *name == *"NEW").collect();
         assert!(unfinished.is_empty(), "round {round}: {unfinished:?}");
@@ -166,6 +168,7 @@ async fn check(dir: &Path, acknowledged: &BTreeMap<(u64, u64), u64>, round: u64)
         let writer = u64::from_be_bytes(writer.try_into().unwrap());
         present.insert((writer, number), stamp.revision);
     }
+
     for (commit, revision) in acknowledged {
         assert_eq!(present.get(commit), Some(revision), "round {round}: {commit:?} is lost");
     }
@@ -178,6 +181,7 @@ async fn check(dir: &Path, acknowledged: &BTreeMap<(u64, u64), u64>, round: u64)
         assert_eq!(sequence.len(), numbers.len(), "round {round}: half a commit");
         assert!(sequence.is_sorted_by_key(|entry| entry.value.revision), "round {round}: order");
     }
+
     let total = snapshot
         .get(b"total")
         .await
@@ -211,6 +215,7 @@ fn failing_child() {
     let mut signals = SigSet::empty();
     signals.add(Signal::SIGXFSZ);
     signals.thread_block().unwrap();
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let engine = Local::open(Path::new(&dir), SimWorld::new(1), Options::default()).unwrap();
@@ -220,6 +225,7 @@ fn failing_child() {
         };
         report(&format!("ack 0 {}\n", commit(0).await.unwrap().revision));
         setrlimit(Resource::RLIMIT_FSIZE, 300_000, 300_000).unwrap();
+
         // Several at once, so that some of them wait while the failing group is written.
         let mut number = 0;
         let failures = loop {
@@ -235,10 +241,12 @@ fn failing_child() {
                 break failures;
             }
         };
+
         for failure in failures {
             let honest = matches!(failure, CommitError::Unknown(_) | CommitError::Unavailable(_));
             assert!(honest, "{failure:?}");
         }
+
         let after = commit(9_999).await;
         assert!(matches!(&after, Err(CommitError::Unavailable(why)) if why.contains("restart")));
         assert!(engine.status().failed.is_some());
@@ -257,6 +265,7 @@ fn a_log_that_cannot_be_written_ends_the_engine() {
     assert!(output.contains("ended well"), "{output}");
     let acknowledged = acknowledgements(&output);
     assert!(acknowledged.len() > 100, "{output}");
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let engine = Local::open(folder.path(), SimWorld::new(2), Options::default()).unwrap();

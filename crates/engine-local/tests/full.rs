@@ -30,6 +30,7 @@ fn on_a_small_file_system() {
             engine.commit(Transaction { writes: vec![write], ..Transaction::default() }).await
         };
         put(0).await.unwrap();
+
         let filler = dir.join("filler");
         fill(&filler);
         let mut taken = 1;
@@ -42,11 +43,13 @@ fn on_a_small_file_system() {
         };
         assert!(matches!(refusal, CommitError::Full(_)), "{refusal:?}");
         assert_eq!(engine.failed(), None);
+
         for number in 0..taken {
             let key = Bytes::from(format!("k/{number:06}"));
             let writes = vec![Write::Delete { key }];
             engine.commit(Transaction { writes, ..Transaction::default() }).await.unwrap();
         }
+
         let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
         assert_eq!(snapshot.get(b"k/000000").await.unwrap(), None);
         drop(snapshot);
@@ -86,6 +89,7 @@ fn others_fill_the_file_system() {
         println!("cannot run here: this user may not create mount namespaces");
         return;
     }
+
     let test = std::env::current_exe().unwrap();
     let test = test.to_str().unwrap();
     let child = "--exact --ignored --nocapture --test-threads=1";

@@ -45,6 +45,7 @@ impl Batch {
             }
             self.clears.push(clear.clone());
         }
+
         for change in &plan.changes {
             self.rows.insert(change.key.clone(), change.value.clone());
         }
@@ -77,6 +78,7 @@ impl Batch {
             (&epoch, Type::INT8),
             (&before, Type::INT8),
         ];
+
         // Pipelined: one round trip. A failed statement rolls the whole transaction back.
         let mut steps: Vec<BoxFuture<'_, Result<(), Error>>> = vec![
             Box::pin(client.batch_execute(schema::BEGIN_DURABLE)),
@@ -89,6 +91,7 @@ impl Batch {
             }
         }
         steps.extend(tables.iter().flat_map(|table| table.steps(client)));
+
         let cutoff = commit_id_cutoff(self.last.time);
         if !self.commit_ids.is_empty() {
             let commit_ids = [
@@ -99,6 +102,7 @@ impl Batch {
             steps.push(Box::pin(async move {
                 client.execute_typed(schema::INSERT_COMMIT_IDS, &commit_ids).await.map(drop)
             }));
+
             // Pruning rarely is enough: ids older than a minute are ignored anyway.
             if self.last.revision % 256 < self.last.revision - self.before.revision {
                 steps.push(Box::pin(async move {
@@ -109,6 +113,7 @@ impl Batch {
                 }));
             }
         }
+
         steps.push(Box::pin(client.batch_execute("COMMIT")));
         // The first error in order is the cause; later ones only say that the transaction is aborted.
         join_all(steps).await.into_iter().collect()
@@ -174,6 +179,7 @@ impl<'a> Rows<'a> {
                 client.execute_typed(delete, &deleted).await.map(drop)
             }));
         }
+
         if !self.keys.is_empty() {
             steps.push(Box::pin(async move {
                 let rows: [Parameter<'_>; 4] = [

@@ -134,6 +134,7 @@ impl Committer {
                     () = self.shared.world.sleep(idle_for) => {}
                 }
             }
+
             let Round { commits, advances, closing } = take_round(&mut pending);
             let results = self.commit_batch(&commits, &mut watch).await;
             self.publish_next_expiry();
@@ -143,6 +144,7 @@ impl Committer {
             if self.shared.failed.borrow().is_some() {
                 return;
             }
+
             for done in advances {
                 let _gone = done.send(());
             }
@@ -200,6 +202,7 @@ impl Committer {
                 }
             }
         };
+
         let were_sent = self.unconfirmed.as_mut().and_then(|sent| sent.results.take()).is_some();
         let full_codes = [Some(&SqlState::DISK_FULL), Some(&SqlState::OUT_OF_MEMORY)];
         let to_error = match &failure {
@@ -228,6 +231,7 @@ impl Committer {
         };
         let SequencedBatch { batch, plans, results } = self.unconfirmed.insert(decided);
         let now = self.shared.world.mono();
+
         // After a lost connection, the database may have this batch already.
         let is_written = batch.last.revision == stored_revision;
         let is_renewal_due = plans.is_empty() && now.since(self.renewed_at) >= CLAIM_TTL / 3;
@@ -243,6 +247,7 @@ impl Committer {
             }
             self.renewed_at = now;
         }
+
         let plans = std::mem::take(plans);
         let results = results.take();
         self.client = Some(client);
@@ -261,11 +266,13 @@ impl Committer {
             self.shared.clock.refresh(client, &*self.shared.world).await?;
             self.clock_read_at = self.shared.world.mono();
         }
+
         // Stale until the end, since any query below may fail halfway.
         if std::mem::replace(&mut self.is_stale, true) {
             self.sequencer = holder::sequencer(client, self.last, &*self.shared.world).await?;
         }
         holder::look_up_expiries(client, &mut self.sequencer).await?;
+
         let now = self.now();
         let mono = self.shared.world.mono();
         let mut cache = LatestCache::default();
@@ -278,6 +285,7 @@ impl Committer {
                 Err(_) => cache.fetch_expiries(client).await?,
             }
         }
+
         let added =
             commits.iter().flat_map(|(commit, _)| &commit.writes).filter_map(|write| match write {
                 Write::Add { key, .. } => Some(key.clone()),
@@ -285,6 +293,7 @@ impl Committer {
             });
         let added: Vec<Bytes> = added.collect();
         cache.fetch(client, added).await?;
+
         let results = commits.iter().map(|(transaction, _)| {
             // Cloned: after a failover that lost commits, the transaction is sequenced again.
             let plan = self.sequencer.sequence(mono, (**transaction).clone(), &cache)?;
@@ -328,6 +337,7 @@ impl Committer {
         if stored_revision < self.last.revision {
             replication::report_loss(&client, stored_revision, self.last.revision).await;
         }
+
         let is_intact = stored_revision == self.last.revision
             || self
                 .unconfirmed
@@ -346,6 +356,7 @@ impl Committer {
             ];
             client.execute_typed(schema::SET_TIMELINE, &moved).await?;
         }
+
         if !is_intact {
             self.unconfirmed = None;
             self.is_stale = true;
@@ -405,6 +416,7 @@ fn take_round(requests: &mut Vec<Request>) -> Round {
             break;
         }
     }
+
     for request in requests.drain(..taken) {
         match request {
             Request::Commit(transaction, reply) => commits.push((transaction, reply)),

@@ -63,6 +63,7 @@ pub(crate) async fn claim(
             "the session of a stalled holder cannot be ended"
         );
     }
+
     let (begun, row, committed) = futures_util::join!(
         client.batch_execute("BEGIN; SET LOCAL lock_timeout = '1s'"),
         client.query_typed_opt(sql, values),
@@ -87,10 +88,12 @@ pub(crate) async fn hold(
     {
         tracing::warn!("{warning}");
     }
+
     let (holder, last_timeline) = prepare(&client).await?;
     if holder == schema::RESTORING {
         return Err(OpenError::Database(UNFINISHED_RESTORE.to_owned()));
     }
+
     let timeline = timeline(&client).await?;
     let acquired = async {
         let Some(head) = claim(&client, schema::HAS_EXPIRED, &[]).await? else { return Ok(None) };
@@ -98,6 +101,7 @@ pub(crate) async fn hold(
         if has_expired {
             world.sleep(HEAD_START).await;
         }
+
         let is_copy = origin::is_copy(&client).await?;
         let last = Committed { revision: unsigned(head.get(3)), time: Wall(unsigned(head.get(1))) };
         let gap = revision_gap(last, Wall(unsigned(head.get(2))));
@@ -110,6 +114,7 @@ pub(crate) async fn hold(
         let row = claim(&client, schema::ACQUIRE_CLAIM, &values).await?;
         Ok::<_, Error>(row.map(|row| (row, gap, is_copy)))
     };
+
     let claimed = match acquired.await {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => None,
         claimed => claimed?,
@@ -120,9 +125,11 @@ pub(crate) async fn hold(
             "the database is a copy, such as a restored dump; etags and fencing tokens skip ahead"
         );
     }
+
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
+
     let last = Committed { revision: unsigned(row.get(1)), time: Wall(unsigned(row.get(2))) };
     if !last_timeline.is_empty() && last_timeline != timeline {
         report_failover(&client, last.revision.saturating_sub(gap)).await;
@@ -191,6 +198,7 @@ async fn find_expiries(
         schema::entries(true),
         EXPIRIES_MAX + 1
     );
+
     let values: [Parameter<'_>; 2] = [(&ms(at), Type::INT8), (&&key[..], Type::BYTEA)];
     let rows = client.query_typed(&sql, &values).await?;
     let expiry = |row: &Row| (Wall(unsigned(row.get(1))), Bytes::copy_from_slice(row.get(0)));

@@ -94,6 +94,7 @@ pub async fn import(
     client.batch_execute(schema::BEGIN_DURABLE).await?;
     client.batch_execute("LOCK TABLE outrigger_head").await?;
     check_free(&client).await?;
+
     let snapshot = source.snapshot(Level::Linearizable).await?;
     let mut rest = KeyRange::all();
     loop {
@@ -107,6 +108,7 @@ pub async fn import(
             }
         }
     }
+
     let revision = signed(snapshot.revision());
     let time = ms(source.now());
     let head: [Parameter<'_>; 2] = [(&revision, Type::INT8), (&time, Type::INT8)];

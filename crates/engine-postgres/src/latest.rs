@@ -45,6 +45,7 @@ impl LatestCache {
         if keys.is_empty() {
             return Ok(());
         }
+
         let sql = schema::find(true);
         let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
         let values: [Parameter<'_>; 1] = [(&slices, Type::BYTEA_ARRAY)];

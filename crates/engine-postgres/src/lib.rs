@@ -142,6 +142,7 @@ impl Postgres {
         let held = holder::hold(&connect, name, &world).await?;
         let clock = Clock::new(server, held.last.time);
         clock.refresh(&held.client, &*world).await?;
+
         let shared = Arc::new(Shared {
             clock,
             history: Mutex::default(),
@@ -152,6 +153,7 @@ impl Postgres {
             failed: watch::Sender::new(None),
             world: Arc::clone(&world),
         });
+
         let (requests, receiver) = mpsc::channel(QUEUE);
         let pool = Pool::new(Arc::clone(&connect), held.epoch, Arc::clone(&shared));
         let committer = Committer::new(connect, Arc::clone(&pool), name, held, Arc::clone(&shared));
@@ -221,6 +223,7 @@ impl KeySpace for Postgres {
                     waited.map_err(|_| ReadError::Unavailable(self.stopped().to_string()))?;
                 }
             }
+
             let read_timeout =
                 deadline.remaining(self.shared.world.mono()).max(Duration::from_secs(1));
             Ok(Arc::new(View::new(Arc::clone(&self.pool), read_timeout)) as Arc<dyn Snapshot>)

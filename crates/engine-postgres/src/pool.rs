@@ -188,6 +188,7 @@ impl Pool {
             return Err(ReadFailure::Behind);
         }
         self.seen.fetch_max(revision, Ordering::AcqRel);
+
         let pool = Arc::clone(self);
         let last_used = Mutex::new(self.world().mono());
         let lease =
@@ -213,6 +214,7 @@ impl Pool {
             if Arc::ptr_eq(permit.semaphore(), &self.parking) {
                 continue;
             }
+
             if let Ok(parked) = Arc::clone(&self.parking).try_acquire_owned() {
                 *permit = parked;
             } else if now.since(*last_used.lock()) >= IDLE_MAX {

@@ -62,6 +62,7 @@ impl View {
                     () = self.pool.abandoned.notified() => Err(ReadFailure::Ended),
                 }
             };
+
             match within(world, deadline, read).await {
                 Ok(Err(failed)) if failed.is_transient() => last_failure = failed,
                 Ok(read) => return read,
@@ -109,6 +110,7 @@ impl Snapshot for View {
             if range.is_empty() {
                 return Ok(Page::default());
             }
+
             let limit = limit.min(PAGE_ENTRIES_MAX);
             let order = match direction {
                 Direction::Forward => "key",
@@ -116,6 +118,7 @@ impl Snapshot for View {
             };
             let entries = schema::entries(self.pool.has_long());
             let end = if range.end.is_some() { "AND key < $2" } else { "" };
+
             // A page ends with the entry that exceeds its size limit; one extra row shows whether there are more.
             let sql = format!(
                 "SELECT key, value, revision, expires_ms, total FROM \
@@ -125,6 +128,7 @@ impl Snapshot for View {
                  WHERE before <= {PAGE_BYTES_MAX} ORDER BY {order}",
                 limit + 1
             );
+
             let start = &range.start[..];
             let end = range.end.as_deref();
             let values: [Parameter<'_>; 2] = [(&start, Type::BYTEA), (&end, Type::BYTEA)];

@@ -79,6 +79,7 @@ async fn median_wall(core: &Core) -> Option<Reading> {
     let time = &core.machine.time;
     let members = core.members();
     let is_formed = members.iter().filter(|member| member.is_voter).count() >= WITNESSES_MIN;
+
     // While a cluster forms, the nodes that are about to vote count too.
     let mut witnesses = BTreeSet::from_iter(
         members
@@ -89,6 +90,7 @@ async fn median_wall(core: &Core) -> Option<Reading> {
     if !is_formed {
         witnesses.extend(core.options.seeds.iter().map(String::as_str));
     }
+
     let mut walls = Vec::new();
     let answers = join_all(witnesses.iter().map(|address| clocks_at(core, address))).await;
     for clocks in answers.into_iter().flatten() {
@@ -99,9 +101,11 @@ async fn median_wall(core: &Core) -> Option<Reading> {
             time.follow(reading);
         }
     }
+
     if members.is_empty() {
         return None;
     }
+
     let median = Reading::median(&walls, if is_formed { witnesses.len() } else { walls.len() })?;
     if time.is_known() || median.uncertainty() <= AGREEMENT {
         return Some(median);
@@ -116,12 +120,14 @@ async fn clocks_at(core: &Core, address: &str) -> Option<Clocks> {
     if address == core.options.address {
         return Some(Clocks { wall: Reading::of(&*core.world), cluster: None });
     }
+
     let asked_at = core.world.uptime();
     let reading = |time| Reading::between(asked_at, time, core.world.uptime());
     let mut reply = core.network.call(address, ANY, 1, Request::Clock).await;
     if matches!(reply.as_ref().err().and_then(Rejection::of), Some(Rejection::NewerRequest(_))) {
         reply = core.network.call(address, ANY, 1, Request::Status).await;
     }
+
     match reply.ok()? {
         Reply::Clock { wall, cluster } => {
             Some(Clocks { wall: reading(wall), cluster: cluster.map(reading) })

@@ -80,6 +80,7 @@ impl Cluster {
             lacks_room: AtomicBool::new(false),
             receiver: Mutex::default(),
         };
+
         let node = Arc::new(Self {
             core,
             observer,
@@ -305,6 +306,7 @@ impl KeySpace for Cluster {
                 };
                 Ok(view.backup(&target, cluster, &since))
             };
+
             let revision = self
                 .core
                 .machine

@@ -63,6 +63,7 @@ impl Committer {
         sequencer::size(&transaction)?;
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.core.world));
         let until = Deadline::after(&*self.core.world, REQUEST_TIMEOUT);
+
         // Set by the first attempt that may have committed the transaction.
         let mut uncertain_after = None;
         loop {
@@ -101,9 +102,11 @@ impl Committer {
                 (Verdict::Uncertain, _) => uncertain_after = Some(after),
                 (Verdict::Retry | Verdict::Forgotten | Verdict::NoMajority, _) => {}
             }
+
             if planted::is(Bug::ResendUnderNewId) {
                 transaction.id = Some(CommitId::random(&*self.core.world));
             }
+
             let to_error = if uncertain_after.is_some() {
                 CommitError::Unknown
             } else {
@@ -139,6 +142,7 @@ impl Committer {
             if let Some(reply) = &reply {
                 self.observer.note_forwarded(term, reply.is_ok());
             }
+
             let verdicts = match reply {
                 Some(Ok(Reply::Verdicts { verdicts })) => Ok(verdicts),
                 Some(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
@@ -169,6 +173,7 @@ impl Committer {
                 send_verdicts(senders, Err(Verdict::Retry));
                 continue;
             }
+
             // A batch must be decided on the state that all earlier entries lead to. Once a blank entry is applied, they are.
             if settled_term != Some(term) {
                 let barrier = self.core.on_route(route, self.core.raft.write_blank()).await;
@@ -178,6 +183,7 @@ impl Committer {
                 }
                 self.core.machine.lead()?;
             }
+
             let (batch, mut verdicts) = self.core.machine.decide(term, proposals)?;
             let lacks_room = |verdict: &Verdict| {
                 matches!(verdict, Verdict::Refused { error: CommitError::Full(_) })
@@ -190,6 +196,7 @@ impl Committer {
                     }
                 }
             }
+
             let outcome = match batch {
                 Some(batch) => self
                     .core

@@ -57,6 +57,7 @@ impl Ranking {
                 links: linked().count(),
             }
         };
+
         let here @ Fitness { has_majority, links, .. } = by_report(&own_status);
         // Links that either side does not know are no reason to move.
         let rank = |status: &NodeStatus| {

@@ -51,6 +51,7 @@ impl Log {
         if batches.first().map_or(revisions.end, |first| first.after) != revisions.start {
             return None;
         }
+
         let decode = |batch: Batch| match batch.decode() {
             Ok(plans) => plans.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(ReadError::Damaged(error.to_string()))],
@@ -103,6 +104,7 @@ impl History {
         let kept = self.core.options.log_bytes_kept;
         let unwanted = log.index_before(old_revision.min(self.backed_up.load(Relaxed)));
         let Some(mut last) = log.excess(kept).max(unwanted) else { return true };
+
         let slowest = self
             .core
             .responsive(&self.core.metrics(), INSTALL_TIMEOUTS)
@@ -112,6 +114,7 @@ impl History {
         if let Some(slowest) = slowest.filter(|slowest| *slowest < last) {
             last = slowest.max(log.excess(kept * CATCH_UP_LOG_FACTOR).unwrap_or(0));
         }
+
         // openraft purges only what it knows to be in a snapshot. Both fail only when it has stopped.
         drop(self.core.raft.trigger().snapshot().await);
         drop(self.core.raft.trigger().purge_log(last).await);

@@ -84,6 +84,7 @@ impl Leadership {
                 .network
                 .addresses()
                 .extend(members.nodes().map(|(id, address)| (*id, address.clone())));
+
             let acknowledged = self.core.metrics().last_quorum_acked;
             let is_alone = members.voter_ids().eq([self.core.id]);
             if is_alone
@@ -91,6 +92,7 @@ impl Leadership {
             {
                 self.note_contact();
             }
+
             let term = server.vote.leader_id.term;
             let silent_ticks = self.silent_ticks.load(Ordering::Relaxed);
             let is_reluctant = self.observer.has_bad_disk() && silent_ticks < RELUCTANT_TICKS;
@@ -146,6 +148,7 @@ impl Leadership {
             let fitness = Ranking::of(&self.observer).others;
             let mut voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
             voters.retain(|node| to.is_none_or(|to| to == *node));
+
             let responsive = self.core.responsive(&metrics, 1);
             let others = responsive.into_iter().filter(|(node, _)| voters.contains(node));
             let (node, _) = others
@@ -156,6 +159,7 @@ impl Leadership {
             drop(routes.wait_for(|route| matches!(route, Route::To { .. })).await);
             Ok(())
         };
+
         let until = Deadline::after(&*self.core.world, self.core.options.election_timeout * 4);
         within(&*self.core.world, until, transfer)
             .await

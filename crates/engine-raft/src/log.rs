@@ -228,6 +228,7 @@ impl Log {
                     waiting.push((synced, positions));
                 }
             }
+
             let began = self.world.mono();
             let outcome = if waiting.is_empty() { Ok(()) } else { disk.sync() };
             let took = (!waiting.is_empty()).then(|| self.world.mono().since(began));
@@ -238,6 +239,7 @@ impl Log {
                 }));
             }
             state = self.state();
+
             let now = self.world.mono();
             let writing_since = state.writing_since.replace(now);
             if let Some(took) = took {
@@ -329,6 +331,7 @@ impl RaftLogStorage<Types> for Log {
             state.contents.entries.push_back(entry.clone());
             records.push(Record::Entry { entry });
         }
+
         if planted::is(Bug::AcknowledgeBeforeSync) {
             self.write(state, records, None);
             flushed.io_completed(Ok(()));

@@ -155,6 +155,7 @@ impl Machine {
         {
             draft.plans.push(step);
         }
+
         let decide = |Proposal { transaction, after }| {
             if transaction.id.is_some_and(|id| state.sequencer.answered(&id).is_none()) {
                 if after < view.revision() && !state.sequencer.remembers_after(after) {
@@ -175,6 +176,7 @@ impl Machine {
                 Err(error) => Verdict::Refused { error },
             }
         };
+
         let verdicts = proposals.into_iter().map(decide).collect();
         let batch = (!draft.plans.is_empty()).then(|| Batch {
             after: view.revision(),
@@ -216,6 +218,7 @@ impl Machine {
                 state.sequencer.correct_expiries(&*self.view()).map_err(io::Error::other)?;
             }
         }
+
         state.applied.id = Some(id);
         drop(state);
         self.registry
@@ -274,6 +277,7 @@ impl Machine {
             }
             (from, self.view())
         };
+
         let (expiries, horizon) =
             self.blocking.run(move || view.expiries(from).map_err(io::Error::other)).await?;
         let sequencer = &mut self.state.lock().sequencer;
@@ -314,6 +318,7 @@ impl MachineState {
                 "a batch of {batch} does not follow revision {revision}"
             )));
         }
+
         while self.sequencer.expiries() > EXPIRIES_MAX {
             self.sequencer.forget_latest_expiry();
         }
@@ -323,6 +328,7 @@ impl MachineState {
             }
             self.rewind(view)?;
         }
+
         let plans = batch.decode()?;
         plans.iter().for_each(|plan| self.sequencer.follow(plan, mono));
         Ok(plans)

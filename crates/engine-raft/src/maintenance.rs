@@ -51,6 +51,7 @@ impl Maintenance {
             idle_ticks = if bytes == previous_bytes && bytes > 0 { idle_ticks + 1 } else { 0 };
             age_ticks = if bytes > 0 { age_ticks + 1 } else { 0 };
             previous_bytes = bytes;
+
             let is_quiet = idle_ticks >= IDLE_TICKS || age_ticks >= AGE_TICKS_MAX;
             let logged = machine.log.state().recent_bytes;
             let erasure = machine.map.erasure();

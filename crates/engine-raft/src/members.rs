@@ -77,6 +77,7 @@ impl Roster {
         changed
             .ok_or_else(|| io::Error::other("the leader changed meanwhile"))?
             .map_err(io::Error::other)?;
+
         let Membership { addresses, voters, .. } = Membership::of(&self.core);
         tracing::info!(
             nodes = addresses.len(),
@@ -102,6 +103,7 @@ impl Roster {
             Route::NoMajority => return Err(io::Error::other(self.observer.no_majority())),
             _ => return Err(refused("the cluster is electing a leader; try again")),
         }
+
         match command {
             Command::HandOver => self.leadership.hand_over(None).await,
             Command::Promote => {
@@ -131,6 +133,7 @@ impl Roster {
                 if is_new && self.has_forgotten(node, &reply) {
                     return Err(refused("its data folder is an outdated copy of a member's"));
                 }
+
                 // A copy of a member's folder has that member's id.
                 if is_new
                     && node != self.core.id
@@ -181,6 +184,7 @@ impl Roster {
                 *address == own_address || members.get_node(&self.core.id) != Some(address)
             })
             .collect();
+
         let mut outcome = Ok(());
         for address in candidates {
             let command = Command::Join { node: self.core.id, address: own_address.clone() };
@@ -226,6 +230,7 @@ impl Roster {
             if let Route::Here { .. } = self.core.route() {
                 outcome = self.change(|membership| Ok(membership.next_change())).await;
             }
+
             // Any node asks, because a cluster grows before its leader is restarted with the new setting.
             if outcome.is_ok() && self.wants_promotion() {
                 outcome =

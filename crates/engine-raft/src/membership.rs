@@ -35,12 +35,14 @@ impl Membership {
         let sets = members.get_joint_config();
         let addresses: BTreeMap<_, _> =
             members.nodes().map(|(node, address)| (*node, address.clone())).collect();
+
         // A node that died just now still counts as responsive, but lacks the entry that added its successor.
         let needed = last.saturating_sub(LAG_MAX).max(members.log_id().map_or(0, |id| id.index));
         let mut responsive = core.responsive(&metrics, 1);
         responsive.retain(|(_, matched)| {
             matched.is_some_and(|index| index >= needed) || planted::is(Bug::PromoteEmptyLearner)
         });
+
         let ready = responsive.into_iter().map(|(node, _)| node).chain([core.id]);
         Self {
             ready: ready.filter(|node| addresses.contains_key(node)).collect(),
@@ -88,6 +90,7 @@ impl Membership {
             // Finish the change that an earlier leader began.
             return Some(Change::ReplaceAllVoters(self.voters.clone()));
         }
+
         for node in &self.ready {
             // A node that lost its disk comes back as a new one, at its old address.
             let mut gone = self.addresses.iter().filter(|(other, _)| !self.ready.contains(other));

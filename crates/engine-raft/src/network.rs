@@ -141,6 +141,7 @@ impl Network {
             let reply = self.send(address, timeout.for_handling(end), encode(&envelope)).await;
             reply.map(|reply| (reply, self.world.mono().since(began)))
         };
+
         // The receiver acts on a request only after its last piece, so until then the request counts as not sent.
         let unsent = |error| io::Error::new(io::ErrorKind::NotConnected, error);
         // An empty piece measures the round trip.
@@ -151,6 +152,7 @@ impl Network {
             }
             Err(error) => return Err(unsent(error)),
         };
+
         let aim = round_trip + self.election_timeout / PIECES_PER_TIMEOUT;
         let mut offset = 0;
         let mut size = WHOLE_BYTES_MAX;

@@ -145,6 +145,7 @@ impl Observer {
             peer.missed == 0
                 && peer.status.as_ref().is_some_and(|status| reaches_back(&status.health))
         };
+
         let observations = self.observations.lock();
         let peers = || observations.peers.iter();
         Health {
@@ -169,6 +170,7 @@ impl Observer {
             };
             Ok(status)
         };
+
         let replies = join_all(others.iter().map(|member| ask(member.node))).await;
         let exclusion = self.exclusion(&others, &replies);
         let statuses = replies.into_iter().map(Result::ok);
@@ -191,6 +193,7 @@ impl Observer {
                 peer.status = status;
             }
         }
+
         let missed =
             leader.and_then(|node| observations.peers.get(&node)).map_or(0, |peer| peer.missed);
         let rounds = missed.min(observations.missed_leader.rounds_in(term) + 1);
@@ -229,6 +232,7 @@ impl Observer {
                 Some(_) => {}
             }
         }
+
         for (Member { address, .. }, reply) in others.iter().zip(replies) {
             let Err(error) = reply else { continue };
             match Rejection::of(error) {

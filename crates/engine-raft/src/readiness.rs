@@ -48,6 +48,7 @@ impl Cluster {
         if !own_status.health.knows_links {
             return Err(NotReady::Starting);
         }
+
         let mut others = self.member_statuses();
         others.retain(|(member, _)| member.is_voter && member.node != self.core.id);
         let reports: Vec<&NodeStatus> =
@@ -55,6 +56,7 @@ impl Cluster {
         if reports.iter().any(|other| other.revision > own_status.revision) {
             return Err(NotReady::Behind);
         }
+
         for (Member { node, address, .. }, status) in &others {
             let lacks_link = match status {
                 Some(status) => !status.health.linked.contains(&self.core.id),
@@ -78,6 +80,7 @@ impl Cluster {
             return Err(NotReady::NoMember);
         }
         let [voters] = &members.voters[..] else { return Err(NotReady::VotersMissing) };
+
         // After the loss of its disk, the vote still belongs to the node that it was.
         let has_predecessor = members
             .addresses

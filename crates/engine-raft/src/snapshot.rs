@@ -45,6 +45,7 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
     if planted::is(Bug::LoseIdsInSnapshot) {
         head.ids.clear();
     }
+
     // No page is read for a node that is down.
     peer.call(Request::Status).await?;
     let snapshot = peer.network.world.random();
@@ -61,6 +62,7 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, data: SnapshotData) -> io::Res
             .await?;
         pages += 1;
     }
+
     match peer.call_within(TIMEOUTS, Request::Install { snapshot, pages, vote, head }).await? {
         Reply::Vote { vote, .. } => Ok(vote),
         _ => Err(io::ErrorKind::InvalidData.into()),
@@ -172,6 +174,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let SnapshotData::Received(head, mut map) = data else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
+
         let machine = &self.machine;
         let _guard = machine.disk_work.lock().await;
         let SnapshotHead { applied, last, ids } = head.clone();

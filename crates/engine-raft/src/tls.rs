@@ -140,6 +140,7 @@ impl Client {
                 connected.map_err(|error| io::Error::new(io::ErrorKind::NotConnected, error))?
             }
         };
+
         // The request may have arrived, so these errors must not keep the kind `NotConnected`.
         write(&mut connection, &request).await.map_err(io::Error::other)?;
         let reply = read(&mut connection).await.map_err(io::Error::other)?;

@@ -95,6 +95,7 @@ async fn measure(kind: &str, world: Arc<dyn World>) {
         .unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+
     let here = open(kind, &folder.path().join("here"), &world);
     let there = Shared::follow(folder.path(), world.clone()).await.unwrap();
     let key = Bytes::from_static(b"a key of a common length");
@@ -105,9 +106,11 @@ async fn measure(kind: &str, world: Arc<dyn World>) {
         took[2].extend(time(&*world, || read(&*here, &key)).await);
         took[3].extend(time(&*world, || read(&*there, &key)).await);
     }
+
     let [w_here, w_there, r_here, r_there] = took;
     show(&format!("{kind} write"), w_here, w_there);
     show(&format!("{kind} read"), r_here, r_there);
+
     let begun = world.mono();
     let clients = (0..64).map(|_| {
         let there = there.clone();
@@ -119,6 +122,7 @@ async fn measure(kind: &str, world: Arc<dyn World>) {
         }
     });
     futures_util::future::join_all(clients).await;
+
     let took = world.mono().since(begun);
     println!("{kind} read       64 at once: {:.0} a second", 32_000.0 / took.as_secs_f64());
     drop(child.stdin.take());
@@ -139,6 +143,7 @@ fn main() {
         measure("memory", world.clone()).await;
         measure("local", world).await;
     };
+
     let world = runtime.block_on(async { SimWorld::new(0) });
     let (done, ended) = std::sync::mpsc::sync_channel(1);
     let _in_runtime = runtime.enter();

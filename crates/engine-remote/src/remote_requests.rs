@@ -36,6 +36,7 @@ impl RemoteRequests {
             }
             end += 4 + length;
         }
+
         if self.inbox.len() < end {
             return Ok(Bytes::new());
         }
@@ -69,6 +70,7 @@ mod tests {
             let pieces = bytes.chunks(cut).map(|piece| requests.admit(piece).unwrap());
             assert_eq!(pieces.collect::<Vec<_>>().concat(), bytes, "in pieces of {cut}");
         }
+
         let copy = Request::Checkpoint { id: 1, path: b"/tmp/x".to_vec() };
         assert!(RemoteRequests::default().admit(&sent(&[copy])).is_err());
         assert!(RemoteRequests::default().admit(&[0xff; 64]).is_err());

@@ -134,6 +134,7 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
+
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES);
         self.written = 0;

@@ -55,10 +55,12 @@ fn another_user_is_disconnected() {
     let listener = SocketPath::new(&folder.path().join("socket")).listen().unwrap();
     let server = Server::new(Memory::new(world.clone()), world.clone());
     drop(world.spawn("server", Box::pin(async move { server.accept(&listener).await })));
+
     // The widest permissions.
     for (path, mode) in [("", 0o777), ("socket", 0o777), ("child", 0o755)] {
         fs::set_permissions(folder.path().join(path), Permissions::from_mode(mode)).unwrap();
     }
+
     let output = Command::new(program)
         .args(["other_user", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
         .env(DIR, folder.path())

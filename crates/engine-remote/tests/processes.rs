@@ -87,6 +87,7 @@ async fn append_once(space: &Space, world: &dyn World, element: u64) {
     let first = era + world.random() % LISTS;
     let second = era + world.random() % LISTS;
     report(&format!("begun {element} {} {first}\n", now()));
+
     let body = async |tx: outrigger_keyspace::Tx| {
         let other = elements(tx.get_raw(&list_key(second)).await?.map(|value| value.bytes));
         let list = elements(tx.get_raw(&list_key(first)).await?.map(|value| value.bytes));
@@ -97,6 +98,7 @@ async fn append_once(space: &Space, world: &dyn World, element: u64) {
         tx.write(Write::Put { key, value, expires_at: None });
         Ok::<_, TransactError<std::convert::Infallible>>((other, list))
     };
+
     let deadline = Deadline::after(world, Duration::from_secs(20));
     match space.transact(deadline, body).await {
         Ok(((other, list), _)) => {
@@ -121,6 +123,7 @@ async fn log_once(space: &Space, element: u64) {
         let key = Bytes::from(format!("large/{}", element >> 32));
         writes.push(Write::Put { key, value: vec![1; LARGE_BYTES].into(), expires_at: None });
     }
+
     report(&format!("logs {element} {}\n", now()));
     match space.write(writes).await {
         Ok(committed) => report(&format!("logged {element} {} {}\n", now(), committed.revision)),
@@ -142,6 +145,7 @@ fn working_child() {
         let open = opener(Path::new(&dir), world.clone());
         let shared = Shared::open(Path::new(&dir), world.clone(), open).await.unwrap();
         report("joined\n");
+
         let space = Space::new(shared.clone(), world.clone());
         let mut tasks = Vec::new();
         for writer in 0..WRITERS {
@@ -157,6 +161,7 @@ fn working_child() {
                 }
             });
         }
+
         let watching = async {
             while !shared.holds() {
                 world.sleep(Duration::from_millis(2)).await;
@@ -164,6 +169,7 @@ fn working_child() {
             report(&format!("holds {}\n", now()));
             std::future::pending::<()>().await;
         };
+
         let stdin_closed = tokio::task::spawn_blocking(|| {
             let _end = std::io::stdin().read_to_end(&mut Vec::new());
         });
@@ -245,6 +251,7 @@ impl Processes {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let stdout = child.stdout.take().unwrap();
         let stdin = child.stdin.take();
         let output = self.output.clone();
@@ -374,6 +381,7 @@ fn verify_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
         let twice = present.insert(*element, *revision);
         assert_eq!(twice, None, "{element:x} was applied twice");
     }
+
     let mut acknowledged = 0;
     for (_, line) in lines {
         let words: Vec<&str> = line.split(' ').collect();
@@ -394,6 +402,7 @@ fn verify_log(lines: &[(u64, String)], log: &[(u64, u64)]) {
         }
     }
     assert!(acknowledged > 100, "only {acknowledged} were acknowledged");
+
     let unknown = lines.iter().filter(|(_, line)| line.starts_with("unknown ")).count();
     assert_eq!(unknown, 0, "no process whose holder dies is left in the dark");
     println!("{acknowledged} blind commits acknowledged, {} in the log", log.len());
@@ -427,6 +436,7 @@ fn verify_lists(lines: &[(u64, String)]) {
             _ => {}
         }
     }
+
     let history: Vec<append::Transaction> = begun.into_values().collect();
     let of = |fate| history.iter().filter(|transaction| transaction.outcome == fate).count();
     println!(
@@ -466,6 +476,7 @@ fn holders_are_killed_and_nothing_is_lost_or_done_twice() {
         processes.start();
     }
     takeovers.sort_unstable();
+
     let median = takeovers[takeovers.len() / 2];
     let worst = takeovers[takeovers.len() - 1];
     println!(
@@ -486,6 +497,7 @@ fn a_holder_that_is_paused_keeps_the_folder() {
         output.lines().iter().filter(|(_, line)| line.starts_with("holds ")).count()
     };
     let before = holders(&processes.output);
+
     // Long enough for a premature takeover to show.
     std::thread::sleep(Duration::from_millis(1_500));
     processes.start();

@@ -106,6 +106,7 @@ impl Enrolments {
             sealed_key,
             skew_ms: u64::try_from(credentials.skew.as_millis()).unwrap_or(0),
         };
+
         let identity = &credentials.identity;
         let key = (identity.namespace().to_owned(), identity.app_id().to_owned());
         let body = async |tx: Tx| {

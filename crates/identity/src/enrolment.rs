@@ -101,6 +101,7 @@ impl KeyRequest {
         if credentials.identity().is_app(namespace, app_id) {
             return Ok(credentials);
         }
+
         Err(Refused::OtherIdentity {
             expected: format!(
                 "the app {app_id} of the namespace {}",

@@ -173,6 +173,7 @@ impl HostList {
         {
             return Err(AuthorityError::TooManyHosts(CREDENTIALS_MAX));
         }
+
         let issued = self.space.world().wall();
         let (ttl_min, ttl_max) = HOST_TTL;
         let expires = Wall(issued.plus(ttl.clamp(ttl_min, ttl_max)).0 / 1_000 * 1_000);
@@ -287,6 +288,7 @@ impl HostList {
                         revoked: (row.revoked_ms != 0).then_some(Wall(row.revoked_ms)),
                     });
                 }
+
                 match page.entries.last() {
                     Some(last) if page.more => range = range.after(&last.key),
                     _ => return Ok::<_, TransactError<AuthorityError>>(entries),
@@ -316,6 +318,7 @@ impl HostList {
             }
             Ok::<_, TransactError<AuthorityError>>(())
         };
+
         let deadline = Deadline::after(&**self.space.world(), COMMIT_WITHIN);
         self.space.transact(deadline, body).await?;
         Ok(())

@@ -81,6 +81,7 @@ mod tests {
         let text = token.text();
         assert_eq!(JoinToken::parse(&format!(" {text}\n")).unwrap(), token);
         assert!(!format!("{token:?}").contains(&text[17..40]));
+
         for bad in [
             "",
             "outrigger-join-1",

@@ -135,6 +135,7 @@ impl Trust {
         let parsed = leaf_of(leaf)?;
         let now = seconds(now);
         let at = parsed.times.nearest(now, self.skew)?;
+
         // webpki does not check the validity period of roots.
         let is_valid = |root: &&Root| root.times.nearest(now, self.skew).is_ok();
         let anchors: Vec<TrustAnchor<'_>> =
@@ -201,6 +202,7 @@ fn read(der: &CertificateDer<'_>) -> Result<Parsed, Refused> {
     if !rest.is_empty() {
         return Err(Refused::Unreadable("something follows it".to_owned()));
     }
+
     // These calls fail on a duplicate extension, which makes the certificate invalid.
     let names = certificate.subject_alternative_name().map_err(unreadable)?;
     let constraints = certificate.basic_constraints().map_err(unreadable)?;

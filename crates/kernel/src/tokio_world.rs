@@ -322,6 +322,7 @@ mod tests {
             assert!(is_pending(&mut deadline).await);
         }
         assert_eq!(world.timers.0.lock().len(), 1);
+
         for (seconds, at) in [(10, 10), (2, 12), (7, 19)] {
             world.sleep(second * seconds).await;
             assert_eq!(begun.elapsed().as_secs(), at);

@@ -88,6 +88,7 @@ fn sequencing(world: &SimWorld, shape: Shape) -> Result<u64, Box<dyn Error>> {
                 Err(error) => return Err(error.into()),
             }
         }
+
         // Until then the window is filling.
         if lap * LAP > WINDOW {
             took = (cpu_time_ns()? - began) / LAP;
@@ -125,6 +126,7 @@ fn watching(world: &SimWorld) -> Result<(), Box<dyn Error>> {
         let each = (cpu_time_ns()? - began) / LAP;
         println!("telling of a key that {name} among a million watches, ns: {each}");
     }
+
     let clear = KeyRange::new("0123456789/000000500000", "0123456789/000000501000");
     let began = cpu_time_ns()?;
     for revision in 1..=1_000 {

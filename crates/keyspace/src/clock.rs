@@ -126,6 +126,7 @@ mod tests {
         let clock = SteadyClock::from(Wall(1));
         let began = clock.now(&*world);
         assert_eq!(began, world.wall());
+
         for jumps in 1..=2_u32 {
             world.jump_wall(-3_600_000);
             let set_back = clock.now(&*world);
@@ -149,6 +150,7 @@ mod tests {
         assert_eq!(clock.now(&*world), ahead);
         world.jump_wall(7_200_000);
         assert_eq!(clock.now(&*world), ahead.plus(HOUR));
+
         // The wall clock falls behind again, long after the first time.
         world.sleep(HOUR).await;
         let latest = clock.now(&*world);

@@ -130,6 +130,7 @@ impl Memory {
         if planted::is(Bug::KeepHalf) {
             put_first(state, &transaction.writes);
         }
+
         let result = match state.lacks_room(&transaction) {
             Some(reason) => Err(CommitError::Full(reason)),
             None => state.sequencer.sequence(mono, transaction, &state.map).map(|plan| {
@@ -173,6 +174,7 @@ fn apply(map: &mut OrdMap<Bytes, Value>, total: &mut usize, plan: &Plan) {
             *total = total.saturating_sub(old);
         }
     }
+
     for change in &plan.changes {
         let old = match &change.value {
             Some(value) => {
@@ -206,6 +208,7 @@ impl Memory {
             let revision = self.state.lock().sequencer.revision() + 1;
             self.registry.notify([(revision, key)], []);
         }
+
         tokio::task::yield_now().await;
         if planted::is(Bug::ShowBeforeDeciding)
             && let Some(Write::Put { key, .. }) = writes.first()

@@ -213,6 +213,7 @@ impl Space {
                 }
             };
             attempt += 1;
+
             let pause = self.conflict_backoff(attempt);
             if deadline.remaining(self.world.mono()) <= pause {
                 return Err(last_error);

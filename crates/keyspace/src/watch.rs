@@ -71,6 +71,7 @@ impl Registry {
                 index.wake_touched();
             }
         }
+
         for (revision, range) in cleared {
             if planted::is(Bug::ClearsWakeNobody) {
                 continue;

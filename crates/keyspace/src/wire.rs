@@ -310,6 +310,7 @@ impl Wire for CommitError {
             10 => return frame.take().map(Self::Unknown),
             _ => {}
         }
+
         let read = frame.take()?;
         let bytes = usize::try_from(read).unwrap_or(usize::MAX);
         Ok(match tag {

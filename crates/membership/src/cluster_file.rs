@@ -78,6 +78,7 @@ impl ClusterFile {
                 }
             }
         };
+
         let ClusterSettings { address, join, secret, election_timeout, .. } = settings.clone();
         file.address = address.unwrap_or(file.address);
         if let Some(secret) = secret {
@@ -85,6 +86,7 @@ impl ClusterFile {
             file.previous_secret = settings.previous_secret.clone();
         }
         file.nodes = if join.is_empty() { file.nodes } else { join };
+
         let millis = election_timeout.and_then(|time| u64::try_from(time.as_millis()).ok());
         file.election_timeout_ms = millis.or(file.election_timeout_ms);
         Ok(file)
@@ -112,6 +114,7 @@ impl ClusterFile {
             (file.secret, file.previous_secret) =
                 (saved.secret.clone(), saved.previous_secret.clone());
         }
+
         let has_settings =
             Self { cluster: file.cluster, nodes: file.nodes.clone(), ..saved } == file;
         match file.write(folder) {

@@ -139,6 +139,7 @@ impl Locations {
         let Table { own, confirmed, reported } = &mut *table;
         reported.retain(|_, report| now.since(report.received) < FORGET_AFTER);
         confirmed.retain(|address, _| reported.contains_key(address));
+
         let mut due = BTreeSet::from_iter(wanted);
         for (address, report) in reported {
             let was_checked = std::mem::replace(&mut report.is_checked, true);
@@ -149,6 +150,7 @@ impl Locations {
                 due.insert(address.clone());
             }
         }
+
         if let Some((own, _)) = own {
             due.remove(own.as_str());
         }
@@ -162,17 +164,20 @@ impl Locations {
         {
             return;
         }
+
         let (host, port) = host_and_port(&address);
         let lookup = outrigger_calls::resolve(&host, port, world);
         let by_name = within(world, Deadline::after(world, TIMEOUT), lookup).await;
         let mut candidates = by_name.ok().and_then(Result::ok).unwrap_or_default();
         candidates.retain(|location| Some(*location) != before);
+
         let reported = self.0.lock().reported.get(&address).map(|report| report.location);
         let other = reported.filter(|location| !candidates.contains(location));
         let mut attempts = FuturesOrdered::new();
         for location in candidates.into_iter().chain(other) {
             attempts.push_back(self.confirm(&address, location, greeter, world));
         }
+
         while let Some(attempt) = attempts.next().await {
             let Some(location) = attempt else { continue };
             if attempt == other && attempt != before {

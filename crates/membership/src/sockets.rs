@@ -261,6 +261,7 @@ pub async fn connect(socket: &Path, protocol: &'static str) -> io::Result<impl C
         .header(header::UPGRADE, protocol)
         .body(Empty::<Bytes>::new())
         .map_err(io::Error::other)?;
+
     let upgraded = async move {
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -290,6 +291,7 @@ mod tests {
             let open = one.open().unwrap();
             assert!(!other.is_closed("one").await);
             assert_eq!(other.all(), ["one"]);
+
             let mode = |name: &str| {
                 let path = folder.join("peers").join(name);
                 path.metadata().unwrap().permissions().mode() & 0o777

@@ -28,6 +28,7 @@ impl Node {
         if !settings.enabled.unwrap_or(by_default) {
             return Ok(None);
         }
+
         let tls = settings.tls.as_ref().map(read_tls).transpose()?;
         let wanted = Port { explicit: false, ..settings.port.clone() };
         // A port that was set is among the reserved ones only if an app has it too.
@@ -39,12 +40,14 @@ impl Node {
                 return Ok(None);
             }
         };
+
         if settings.port.explicit && ![0, port].contains(&wanted.number) {
             self.notice([Notice::plain(format!(
                 "port {} is taken; the console has port {port}",
                 wanted.number
             ))]);
         }
+
         let node = Arc::downgrade(self);
         let console = Console::new(settings.options.clone(), move || {
             node.upgrade()?.local_hosts().into_iter().next()
@@ -61,6 +64,7 @@ impl Node {
             );
             drop(self.world.spawn("console", serving));
         }
+
         let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let address = SocketAddr::new(
             if settings.address.is_unspecified() { local } else { settings.address },

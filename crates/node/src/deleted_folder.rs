@@ -24,6 +24,7 @@ pub(super) fn failing_if_deleted(opened: Opened, folder: &Path, world: &Arc<dyn 
         }
         "the data folder has been deleted or moved".to_owned()
     };
+
     let failure = Box::pin(async {
         tokio::select! {
             biased;

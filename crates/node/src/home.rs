@@ -105,10 +105,12 @@ impl Home {
                     .map(|namespace| catalog::watch(store, &pods::name_of(namespace))),
             );
         }
+
         loop {
             let rows = self.read(store).await;
             let mut placement = Placement::default();
             placement.bound_to = self.pod.as_ref().map(|pod| pod.bound_to.clone());
+
             let mut border = Border::default();
             for (name, row) in &rows {
                 let range =
@@ -116,6 +118,7 @@ impl Home {
                 if range == COMMON && is_remote {
                     check_not_moving_to_pods(store, name).await?;
                 }
+
                 if range != COMMON {
                     border.isolated = Some(
                         self.sole_namespace()
@@ -124,11 +127,13 @@ impl Home {
                     );
                     placement.isolation = Isolation::Isolated { was_in_use: row.was_in_use };
                 }
+
                 if *self.range.get_or_init(|| range) != range {
                     return Err(NamespaceError::Moved(name.clone()));
                 }
                 border.grants.extend(call_grants(name, row));
             }
+
             placement.neighbours = neighbours(store, &rows);
             border.neighbours = placement
                 .neighbours
@@ -137,6 +142,7 @@ impl Home {
                 .collect();
             directory.set_border(border);
             self.placement.send_replace(placement);
+
             // Last, so that whoever has read from the view finds the placement known.
             if let Some(view) = self.view.get() {
                 view.set_prefix(self.prefix());

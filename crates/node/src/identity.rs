@@ -36,6 +36,7 @@ impl Node {
             );
             self.notice([Notice::plain(message)]);
         }
+
         let port = bound.port;
         let sidecars = self.sidecars().clone();
         for sidecar in sidecars {
@@ -51,6 +52,7 @@ impl Node {
             tracing::info!(app_id = id, "{id} is {name} to other hosts, at port {port}");
         }
         self.serve_store(&mut identities).await?;
+
         let listeners = bound.listeners()?;
         let identities =
             identities.start(listeners, &self.directory, &self.invoker, self.settings.grace);
@@ -85,6 +87,7 @@ impl Node {
         if !settings.enabled.unwrap_or(on || chosen) {
             return Ok(None);
         }
+
         let first = |chosen: (Duration, bool), configured: Option<Duration>| match chosen {
             (time, true) => time,
             (time, false) => configured.filter(|time| !time.is_zero()).unwrap_or(time),

@@ -62,6 +62,7 @@ impl Listeners {
                 ((http.0, tcp(http.1)), (grpc.0, tcp(grpc.1)))
             }
         };
+
         Ok(Self {
             ports: Ports { http: http.0, grpc: grpc.0, metrics: metrics_port, moved },
             http: http.1,
@@ -88,6 +89,7 @@ fn unix(folder: &Path, name: &str) -> Result<Listener, Failure> {
             .why(error)
     };
     std::fs::create_dir_all(folder).map_err(failed)?;
+
     // A stale socket file of a killed runtime refuses connections; a socket that accepts them is in use.
     if path.exists() {
         if std::os::unix::net::UnixStream::connect(&path).is_ok() {

@@ -30,6 +30,7 @@ impl Node {
             let Err(why) = following.follow(&store, &directory, is_remote).await;
             following.lose(why);
         });
+
         let has_reached_store = space.hold() != Hold::Unknown;
         if !has_reached_store {
             return Ok(());
@@ -53,6 +54,7 @@ impl Node {
         if !host.components.load().of::<Scoping>().values().any(is_waiting) {
             return None;
         }
+
         let home = &self.engines.home;
         let name = host.name().namespace();
         let stored = read_as_standby(&self.engines.database()?, &*self.world, &catalog::key(name))
@@ -61,6 +63,7 @@ impl Node {
         let row = Namespace::decode_record(stored.unwrap_or_default().into()).ok()?;
         let range = row.usable_range(name).ok()?;
         home.range.set(range).ok()?;
+
         let isolation = match range {
             COMMON => Isolation::Shared,
             _ => Isolation::Isolated { was_in_use: row.was_in_use },
@@ -86,6 +89,7 @@ impl Node {
                 Err(NamespaceError::Bound(own.to_owned()))
             };
         }
+
         // The store refuses such an app too, but only once it registers, and without ending it.
         if matches!(self.settings.data, DataLocation::Host(_))
             && space.hold() != Hold::Unknown
@@ -99,6 +103,7 @@ impl Node {
                 return Err(refusal);
             }
         }
+
         if home.namespaces.contains(namespace) {
             return Ok(());
         }

@@ -94,11 +94,13 @@ pub(super) fn start(node: &Arc<Node>) {
     {
         return fed::start(node, feed, applied, follow);
     }
+
     let mut watcher = follow.then(|| watch(&folders(&apps), &trigger)).flatten();
     if follow {
         // The files were read before there was a watcher, and a start can take long.
         trigger.notify_one();
     }
+
     let world = Arc::clone(&node.world);
     let interval = node.settings.reload_interval;
     let watched = Arc::downgrade(node);
@@ -116,6 +118,7 @@ pub(super) fn start(node: &Arc<Node>) {
                 // Watch again, since a folder may have been replaced by another of the same name.
                 drop(std::mem::replace(&mut watcher, watch(&before, &trigger)));
             }
+
             let Some((node, version)) = read_at_rest(&watched, &apps, &*world).await else {
                 return;
             };
@@ -151,12 +154,14 @@ async fn read_at_rest(
         if read.replace(version.clone()).as_ref() != Some(&version) {
             node.resources.clear();
         }
+
         let loses_guard = |applied: &Applied| {
             let loaded = node.resources.read(&applied.sidecar.settings().resources);
             // Files that are refused change nothing.
             let is_applicable = loaded.check().is_ok() && refuse_losses(applied, &loaded).is_ok();
             is_applicable && !vanished_guards(&applied.loaded, &loaded).is_empty()
         };
+
         let grace_period = if has_emptied_file(apps, world) {
             EMPTIED_FOR
         } else if apps.iter().any(loses_guard) {
@@ -164,6 +169,7 @@ async fn read_at_rest(
         } else {
             Duration::ZERO
         };
+
         if grace_period != last_grace_period {
             last_grace_period = grace_period;
             waiting_since = world.mono();
@@ -235,6 +241,7 @@ async fn socket_appeared(node: &Weak<Node>, apps: &[Applied], world: &dyn World)
     if !apps.iter().any(missed) {
         return std::future::pending().await;
     }
+
     loop {
         world.sleep(COMPONENT_POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
@@ -274,6 +281,7 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
     if folders.is_empty() {
         return None;
     }
+
     let trigger = Arc::clone(trigger);
     let on_event = move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| !event.kind.is_access()) {
@@ -319,6 +327,7 @@ async fn refresh_all(node: &Node, apps: &mut [Applied], version: &FilesVersion) 
         };
         notices.entry(notice).or_default().push(applied.sidecar.app_id().to_owned());
     }
+
     let several = node.sidecars().len() > 1;
     for (Notice { code, text }, apps) in notices {
         let text = if several { format!("{}: {text}", apps.join(", ")) } else { text };
@@ -362,6 +371,7 @@ async fn refresh(
     refuse_losses(applied, &loaded)?;
     let (configuration, issues) = crate::resources::configuration(node, settings)?;
     refuse_cut_files(applied, &loaded, &configuration)?;
+
     let is_own = |issue: &&Issue| {
         settings
             .resources
@@ -370,25 +380,30 @@ async fn refresh(
             .any(|path| issue.origin.file.starts_with(path))
     };
     refuse_errors(&errors_of_check.iter().filter(is_own).cloned().collect::<Vec<_>>())?;
+
     let mut changes = difference(&applied.loaded.resources, &loaded.resources);
     if configuration != applied.configuration {
         let later = after_restart(&applied.configuration, &configuration);
         let later = if later.is_empty() { later } else { format!(" ({later} after a restart)") };
         changes.push(format!("configuration changed{later}"));
     }
+
     if changes.is_empty() && !applied.referred.is_current() {
         changes.push("a file that a route refers to changed".to_owned());
     }
+
     let sockets = sockets(node, &applied.sidecar);
     let offered =
         sockets.iter().filter(|(kind, socket)| applied.sockets.get(*kind) != Some(socket));
     changes.extend(offered.map(|(kind, _)| format!("a pluggable component offers {kind}")));
+
     let sockets_before = std::mem::replace(&mut applied.sockets, sockets);
     let previous = applied.sidecar.host().components.load_full();
     let secrets = applied.sidecar.secrets();
     if changes.is_empty() && secrets.has_recovered(&*node.world, &previous).await {
         changes.push("a component or a secret store answers again".to_owned());
     }
+
     if changes.is_empty() {
         applied.last_error = None;
         return Ok(None);
@@ -398,6 +413,7 @@ async fn refresh(
         return Ok(None);
     }
     Resolution::read(&configuration, &node.world)?;
+
     let prepared = Box::pin(prepare(node, applied, loaded, configuration, issues)).await?;
     // Building has read the files that routes refer to, and waiting for queues takes a while.
     let may_be_outdated =
@@ -433,6 +449,7 @@ async fn prepare(
     let app = applied.sidecar.settings();
     let change = Change { node, host: applied.sidecar.host(), loaded: &loaded };
     change.admit_documents(&applied.declared)?;
+
     let secrets = applied.sidecar.secrets();
     let building =
         components::build(node, app, &configuration, &loaded, Some((&*previous, &*secrets)));
@@ -481,6 +498,7 @@ fn difference(old: &[Resource], new: &[Resource]) -> Vec<String> {
         }
         all
     };
+
     let old = named(old);
     let new = named(new);
     let changed = new.iter().filter_map(|(name, bodies)| match old.get(name) {

@@ -47,6 +47,7 @@ impl Node {
                 names.insert(format!("{} ({by})", component.name));
             }
         }
+
         let list: Vec<String> = names.into_iter().collect();
         let list = if list.is_empty() { "none".to_owned() } else { list.join(", ") };
         ComponentSummary {
@@ -65,6 +66,7 @@ impl Node {
             self.invoker.observe_relayed(move |call| counting.relayed(call));
             let node = Arc::downgrade(self);
             metrics.follow_store(move || node.upgrade().map(|node| node.store_report()));
+
             let node = Arc::downgrade(self);
             metrics.follow_nodes(move || {
                 let node = node.upgrade()?;
@@ -135,6 +137,7 @@ impl Node {
             return;
         }
         *reported = Some(role);
+
         let folder = folder.display();
         match role {
             FolderRole::Holds => tracing::info!("this process holds the data folder {folder}"),

@@ -81,6 +81,7 @@ pub fn read(paths: &[PathBuf]) -> Loaded {
     let components =
         || loaded.resources.iter().filter(|resource| matches!(resource.body, Body::Component(_)));
     let from_home = paths.len() == 1 && paths.first() == dapr_home("components").as_ref();
+
     // Other resources, such as policies, do not disable the defaults. Nor do the settings of workflows, which replace none.
     let is_of_workflows = |resource: &Resource| matches!(&resource.body, Body::Component(component) if component.type_name.starts_with("workflow."));
     loaded.defaults = components().all(is_of_workflows);
@@ -241,6 +242,7 @@ mod tests {
         let policies =
             "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nmetadata: {name: r}\nspec: {}\n";
         assert_eq!(with(policies), (6, 5));
+
         let own = "---\napiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: own}\nspec: {type: state.outrigger, version: v1}\n";
         assert_eq!(with(&format!("{policies}{own}")), (2, 1));
         assert_eq!(with(&own.replace("state.", "workflow.")), (6, 6));

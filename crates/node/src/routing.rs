@@ -20,6 +20,7 @@ impl Node {
         if *present == chosen.name_resolution || self.world.sandbox().is_some() {
             return Ok(());
         }
+
         let read = Resolution::read(&chosen, &self.world)?;
         present.clone_from(&chosen.name_resolution);
         drop(present);

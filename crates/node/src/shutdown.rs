@@ -51,6 +51,7 @@ impl Node {
         let paused =
             join_all(sidecars.iter().map(|sidecar| Subscriptions::of(sidecar.host()).pause()));
         drop(outrigger_kernel::within(&*self.world, deadline, paused).await);
+
         let grace = time.saturating_add(self.settings.grace);
         sidecars.iter().for_each(|sidecar| Subscriptions::of(sidecar.host()).end_streams(grace));
         while !deadline.expired(self.world.mono())

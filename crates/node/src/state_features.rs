@@ -18,6 +18,7 @@ pub fn table() -> String {
         (Some("shards"), "embedded, Redis, PostgreSQL", Sharded::CAPABILITIES),
         (Some("sites"), "embedded", Session::CAPABILITIES),
     ];
+
     let mut table =
         row("layers", "over", Feature::to_string) + &row("---", "---", |_| "---".to_owned());
     for (layer, over, own) in stores {

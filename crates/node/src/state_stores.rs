@@ -75,6 +75,7 @@ impl Node {
         let mut loaded = (*self.resources.read(&app.resources)).clone();
         // A file that cannot be read may be the one with the keys.
         loaded.check()?;
+
         let mut has_keys = false;
         for resource in &mut loaded.resources {
             if let Body::Component(component) = &mut resource.body
@@ -87,9 +88,11 @@ impl Node {
                 has_keys |= !component.metadata.is_empty();
             }
         }
+
         if has_keys {
             return self.open_state(app, name, loaded).await;
         }
+
         let store: AnyStore = Store::new(self.engines.space(Backend::Engine)?, name).into();
         let prefix = KeyPrefix::default().start(&app.id, &app.namespace, name);
         Ok(OpenStateStore {
@@ -114,6 +117,7 @@ impl Node {
         if store.store.location().is_none() {
             return Ok(None);
         }
+
         let loaded = self.resources.read(&app.resources);
         let components = loaded.components(&app.id, &app.namespace);
         let Some(own) = components.iter().find(|component| component.head.name == name) else {
@@ -124,6 +128,7 @@ impl Node {
             if has_keys || !other.type_name.eq_ignore_ascii_case(&own.type_name) {
                 continue;
             }
+
             let open = match Box::pin(self.state_store(app, &other.head.name)).await {
                 Ok(open) => open,
                 // The app's runtime leaves it out too.
@@ -166,12 +171,14 @@ impl Node {
         heirs.retain(|component| {
             component.head.name == name && component.entry(Adopts::SETTING).is_some()
         });
+
         let space = match &store.store {
             AnyStore::Embedded(store) => store.space().clone(),
             // Such a store needs no data folder, so none is opened.
             AnyStore::External(_) if heirs.is_empty() => return Ok(false),
             AnyStore::External(_) => self.engines.space(Backend::Engine)?,
         };
+
         let is_own = |outbox: &str| {
             outbox == name || heirs.iter().any(|heir| Adopts::answers_to(heir, outbox))
         };
@@ -202,6 +209,7 @@ impl Node {
                 format!("{name} is in the memory of its runtime, which a command cannot reach");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what));
         }
+
         let has_actors = actor_store(&loaded, app) == name;
         let is_shard =
             components_in(&loaded).flat_map(components::parts_of).any(|part| part == name);
@@ -219,15 +227,18 @@ impl Node {
                     !name.starts_with("outbox") && name != Adopts::SETTING
                 });
             }
+
             block == Some(Block::SecretStores)
                 || component.head.name == name
                 || shards.contains(&component.head.name)
         });
+
         let mut built =
             Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
         if is_shard {
             built.notices.push(format!("{name} is a shard: it has only a part of the keys, and its sharded store may not find keys that are copied into it"));
         }
+
         let Some(state) = built.components.of::<StateComponent>().get(name) else {
             let what = format!("there is no state store called {name:?}");
             return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(format!(
@@ -238,9 +249,11 @@ impl Node {
         let store = state.store.clone();
         let encryption = state.encryption.clone();
         built.notices.extend(hidden_actors(name, &store).await?);
+
         let warnings = built.warnings.into_iter().map(|(_, text)| text);
         let prefix = state.prefix.start(&app.id, &app.namespace, name);
         Scoping::applies_to(&built.components, name).map_err(|why| why.into_failure(name))?;
+
         let actor_prefix =
             state.scope_prefix(&built.components, AppName::new(&app.namespace, &app.id));
         Ok(OpenStateStore {
@@ -266,6 +279,7 @@ async fn hidden_actors(name: &str, store: &AnyStore) -> Result<Option<String>, F
     {
         return Ok(None);
     }
+
     if store.provides().has(Capability::ActorKeys) {
         let what = format!("the keys of actors in {name} are not in their shards yet");
         return Err(failed(what).help("start a runtime of the app with these files first"));

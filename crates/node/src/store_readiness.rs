@@ -22,6 +22,7 @@ pub(crate) async fn follow(engines: Arc<Engines>, set_ready: impl Fn(bool) + Sen
     if cluster.strong_count() > 0 {
         return follow_node(cluster, &*world, set_ready).await;
     }
+
     match engines.durable() {
         Ok(Some(space)) => {
             // The outage is logged, with its cause, by the probe of the store.

@@ -45,6 +45,7 @@ async fn handle_request(stream: UnixStream, node: &Node) -> io::Result<()> {
     let mut request = String::new();
     let mut read = BufReader::new(read.take(REQUEST_BYTES_MAX));
     read.read_line(&mut request).await?;
+
     let TailRequest { app, pubsub, topic } = match serde_json::from_str(&request) {
         Ok(request) => request,
         Err(error) => return tail::refuse(&mut write, &error.to_string()).await,
@@ -59,6 +60,7 @@ async fn handle_request(stream: UnixStream, node: &Node) -> io::Result<()> {
         );
         return tail::refuse(&mut write, &why).await;
     }
+
     let hung_up = async {
         let mut rest = [0; 64];
         while read.read(&mut rest).await.is_ok_and(|count| count > 0) {}

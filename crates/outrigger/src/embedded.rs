@@ -84,6 +84,7 @@ async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
         restart: false,
         when_taken: WhenTaken::Forward,
     };
+
     Box::pin(lifecycle::start(
         &launch,
         options,
@@ -110,6 +111,7 @@ mod tests {
         let client = Client::new(port, None, Duration::from_secs(5), TokioWorld::new());
         assert!(client.is_ready().await);
         assert_ne!(runtime.grpc_port(), port);
+
         runtime.stop().await;
         assert!(TcpListener::bind(("127.0.0.1", port)).is_ok(), "the port is free again");
         let refused = Runtime::start(["--data-dri=x"]).await.err().unwrap();

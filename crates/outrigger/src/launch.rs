@@ -107,12 +107,14 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
     };
     let mut distinct: Vec<_> = apps.iter().map(|app| &app.settings).collect();
     distinct.dedup_by_key(|settings| &settings.resources);
+
     let Some(with_routes) = distinct
         .into_iter()
         .find(|settings| resources::read(&settings.resources).resources.iter().any(is_route))
     else {
         return Ok(None);
     };
+
     let resources = with_routes.resources.clone();
     let configuration = with_routes.configuration.clone();
     let mut settings = AppSettings { resources, configuration, ..AppSettings::of_gateway(layers)? };
@@ -123,6 +125,7 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
         api.api_token = api.api_token.take().or_else(|| app.api.api_token.clone());
         api.admin_token = api.admin_token.take().or_else(|| app.api.admin_token.clone());
     }
+
     let port = settings.gateway.as_ref().map(|gateway| gateway.listen.port());
     if let Some(app) = apps
         .iter()
@@ -133,6 +136,7 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
         return Err(Failure::new("OUTR-0001", Exit::Usage, what)
             .help("choose another with --gateway-listen"));
     }
+
     let is_free = apps.iter().all(|app| app.settings.id != settings.id);
     Ok(is_free.then(|| AppLaunch {
         settings,
@@ -176,6 +180,7 @@ pub(crate) fn from_run_file(
         let what = format!("the run file cannot be used: {count} mistakes");
         Failure::new("OUTR-0024", Exit::Usage, what).at(path.display())
     })?;
+
     let file = file.ok_or_else(|| {
         Failure::new("OUTR-0024", Exit::Usage, "the run file cannot be used").at(path.display())
     })?;
@@ -210,6 +215,7 @@ fn app_from_run_file(layers: &Layers, folder: &Path, app: &App) -> Result<AppLau
         let origin = Origin::RunFile(format!("{} (app {})", app.origin, app.app_id));
         layers.set(row(key), values.clone(), origin)?;
     }
+
     let mut settings = AppSettings::read(&layers, &app.app_id, !app.command.is_empty())?;
     find_resources(&mut settings, folder);
     settings.environment = environment;

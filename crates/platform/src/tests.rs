@@ -30,6 +30,7 @@ async fn a_process_is_found_by_its_port_and_the_port_by_the_process() {
     let mut sleep = Command::new("sleep");
     let mut child = sleep.arg("600").stdin(OwnedFd::from(socket)).process_group(0).spawn().unwrap();
     drop(sleep);
+
     // Children that other tests are starting hold a copy for a moment.
     while holder(port).unwrap().pid != pid(&child) {
         std::thread::yield_now();
@@ -51,6 +52,7 @@ fn a_process_is_known_until_it_ends() {
     let start = started(pid).unwrap();
     assert!(start > 0);
     assert!(is_running(pid, start) && !is_running(pid, start + 1));
+
     child.kill().unwrap();
     while !zombie_children().contains(&pid) {
         std::thread::yield_now();

@@ -9,6 +9,7 @@ pub fn access_list(control: &AccessControl) -> Option<Arc<AccessList>> {
     if control.default_action.is_none() && control.policies.as_ref().is_none_or(Vec::is_empty) {
         return None;
     }
+
     let action = |action: Action| match action {
         Action::Allow => access::Action::Allow,
         Action::Deny => access::Action::Deny,

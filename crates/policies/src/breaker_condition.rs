@@ -40,6 +40,7 @@ pub(crate) fn compile(condition: &str) -> Result<Trip, ConditionError> {
     if condition.bytes().filter(|byte| b"([{!?-".contains(byte)).count() > BRACKETS_MAX {
         return Err(ConditionError::TooDeep);
     }
+
     let work = || {
         let program = Program::compile(condition)
             .map_err(|error| ConditionError::Syntax(error.to_string()))?;
@@ -52,6 +53,7 @@ pub(crate) fn compile(condition: &str) -> Result<Trip, ConditionError> {
             Err(error) => Err(error),
         }
     };
+
     let program = thread::scope(|scope| {
         let thread =
             thread::Builder::new().name("condition compiler".to_owned()).stack_size(STACK_BYTES);

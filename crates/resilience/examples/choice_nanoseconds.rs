@@ -61,6 +61,7 @@ fn balancers(bench: &Bench) {
             if !outliers {
                 settings.outliers = None;
             }
+
             let balancer = Balancer::new(settings);
             let endpoints = (0..10_u64).map(|n| Endpoint::new(format!("10.0.0.{n}:80"), n));
             balancer.update(endpoints, at(0));
@@ -91,6 +92,7 @@ fn caches(bench: &Bench) {
     bench.case("cache, store hit, 1000 keys", |n| {
         black_box(store.get(&(n % 1_000)));
     });
+
     let lifetime = Lifetime {
         stored: at(0),
         fresh_for: Duration::from_secs(3_600),
@@ -98,6 +100,7 @@ fn caches(bench: &Bench) {
         on_error_for: Duration::ZERO,
         load_took: Duration::from_millis(100),
     };
+
     bench.case("cache, store hit with its standing", |n| {
         black_box(store.get(&(n % 1_000)));
         black_box(lifetime.state(at(n), Early::default(), n));

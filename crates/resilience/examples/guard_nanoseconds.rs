@@ -42,6 +42,7 @@ fn breakers(bench: &Bench) {
             permit.record(true, Mono(n));
         }
     });
+
     let epoch = instant();
     let clock = || Mono(u64::try_from(epoch.elapsed().as_nanos()).unwrap_or(u64::MAX));
     bench.case("breaker, compatible, success, own clock read twice", |_| {
@@ -49,6 +50,7 @@ fn breakers(bench: &Bench) {
             pass.report(Outcome::Success, clock());
         }
     });
+
     let calls = of(rates(Window::Calls(100)));
     bench.case("breaker, last 100 calls, success", |n| pass(black_box(&calls), Mono(n)));
     for (name, filled) in [("1", 1_u64), ("50 000", 50_000), ("1 000 000", 1_000_000)] {
@@ -57,6 +59,7 @@ fn breakers(bench: &Bench) {
         for n in 0..filled {
             pass(&breaker, Mono(600_000_000_000 / filled * n));
         }
+
         let name = format!("breaker, last 10 min, {name} calls in it, success");
         bench.case(&name, |n| pass(black_box(&breaker), Mono(600_000_000_000 + n)));
         let breaker = of(Trip::Rates(Rates {
@@ -68,6 +71,7 @@ fn breakers(bench: &Bench) {
         for n in 0..filled {
             pass(&breaker, Mono(600_000_000_000 / filled * n));
         }
+
         let name = name.replace("success", "failure");
         bench.case(&name, |n| {
             if let Ok(pass) = black_box(&breaker).enter(Mono(600_000_000_000 + n)) {
@@ -75,6 +79,7 @@ fn breakers(bench: &Bench) {
             }
         });
     }
+
     let open = of(Trip::ConsecutiveFailures(0));
     if let Ok(pass) = open.enter(Mono(0)) {
         pass.report(Outcome::FAILURE, Mono(0));
@@ -97,6 +102,7 @@ fn bulkheads(bench: &Bench) {
             permit.finish(Ended::Answered, Mono(n));
         }
     });
+
     let adaptive = Bulkhead::new(BulkheadSettings::default());
     bench.case("bulkhead, adaptive, enter and finish", |n| {
         if let Ok(Entry::Seated(permit)) =
@@ -105,6 +111,7 @@ fn bulkheads(bench: &Bench) {
             permit.finish(Ended::Answered, Mono(n * 100));
         }
     });
+
     let server = Bulkhead::new(BulkheadSettings::for_server());
     bench.case("bulkhead, server (sheds), enter and finish", |n| {
         if let Ok(Entry::Seated(permit)) =
@@ -113,6 +120,7 @@ fn bulkheads(bench: &Bench) {
             permit.finish(Ended::Answered, Mono(n * 100));
         }
     });
+
     let server = Bulkhead::new(BulkheadSettings {
         seats: Concurrency::Fixed(1),
         queue_max: 0,
@@ -129,11 +137,13 @@ fn bulkheads(bench: &Bench) {
             server.enter(&PermitRequest::default(), Mono(ms * 1_000_000)),
         );
     }
+
     bench.case("bulkhead, server, shed", |n| {
         let _refused = black_box(
             black_box(&server).enter(&PermitRequest::default(), Mono(500_000_000 + n)).is_err(),
         );
     });
+
     let cells = CellBulkhead::new(CellBulkheadSettings::default());
     let hand = cells.hand(b"tenant-4711");
     bench.case("bulkhead, 4 cells of 16, enter and finish", |n| {
@@ -143,6 +153,7 @@ fn bulkheads(bench: &Bench) {
             permit.finish(Ended::Answered, Mono(n));
         }
     });
+
     let shard = ShuffleShard::new(4, 1);
     bench.case("shuffle shard, 4 of 16 dealt", |n| {
         black_box(shard.deal(&n.to_le_bytes(), 16));
@@ -160,6 +171,7 @@ fn rates(bench: &Bench) {
     bench.case("rate, gcra, allowed, time given", |n| {
         black_box(black_box(&limiter).decide(1, Mono(n * 1_000)).allowed);
     });
+
     let refusing = RateLimiter::new(Algorithm::Gcra, quota);
     bench.case("rate, gcra, refused", |_| {
         black_box(black_box(&refusing).decide(1, Mono(5)).allowed);
@@ -168,6 +180,7 @@ fn rates(bench: &Bench) {
     bench.case("rate, sliding window, allowed", |n| {
         black_box(black_box(&sliding).decide(1, Mono(n * 1_000)).allowed);
     });
+
     let bucket = TokenBucket::new(free);
     bench.case("rate, token bucket, taken", |n| {
         black_box(black_box(&bucket).take(1, Mono(n * 1_000)).allowed);
@@ -184,6 +197,7 @@ fn rates(bench: &Bench) {
             });
         }
     }
+
     let holder = ShareHolder::new(ShareTerms::per_second(1_000_000), OnLoss::LastShare);
     let grant = Grant { share_milli: 1_000_000_000, lease: Duration::from_secs(3_600) };
     holder.granted(grant, Mono(0), Mono(0));
@@ -199,6 +213,7 @@ fn others(bench: &Bench) {
             throttle.ended(Rank::default(), true, Mono(n));
         }
     });
+
     // All four around one call, as a caller would use them.
     let limiter = RateLimiter::new(Algorithm::Gcra, Quota::new(1_000_000, Duration::from_secs(1)));
     let bulkhead = Bulkhead::new(BulkheadSettings::default());

@@ -128,6 +128,7 @@ fn main() {
         }
     }
     clock.given.store(0, Relaxed);
+
     let policy = Policy::recommended();
     let state = PolicyState::new(&policy);
     bench.case("run: recommended, own clock", |_| {
@@ -135,6 +136,7 @@ fn main() {
     });
     let balancer = Balancer::new(BalanceSettings::default());
     balancer.update((0..10).map(|at| Endpoint::new(format!("e{at}"), ())), world.mono());
+
     let stack = Stack::new(world, &policy, &state);
     bench.case("stack: recommended, 10 endpoints, own clock", |_| {
         let target = Balanced { balancer: &balancer, key: None };
@@ -153,6 +155,7 @@ fn parts(bench: &Bench, world: &dyn World) {
     bench.case("budget: call begins and ends, time given", |_| {
         drop(black_box(budget.begin(black_box(Mono(1)))));
     });
+
     let seen = Percentiles::new(Duration::from_secs(30), 6);
     bench.case("percentiles: record, time given", |n| {
         seen.record(Duration::from_nanos(n << 10), black_box(Mono(1)));
@@ -164,6 +167,7 @@ fn parts(bench: &Bench, world: &dyn World) {
         let left = parse_grpc_timeout(black_box("1500m")).unwrap_or_default();
         black_box(GrpcTimeout::new(left + Duration::from_millis(n & 1)));
     });
+
     let headers = [("grpc-timeout", "1500m"), ("outrigger-criticality", "sheddable")];
     let header = |name: &str| headers.iter().find(|(known, _)| *known == name).map(|(_, v)| *v);
     let incoming = Incoming { method: "GET", limit: Duration::from_secs(10), trusted: true };

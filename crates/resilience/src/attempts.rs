@@ -261,6 +261,7 @@ impl Attempts {
         if self.running > 0 {
             return After::Other;
         }
+
         let forbidden = rules.restraint.and_then(|restraint| restraint.forbids(context, report));
         if forbidden.is_some() {
             return After::HandBack(forbidden);
@@ -268,6 +269,7 @@ impl Attempts {
         if retry.max_retries.is_some_and(|max| self.made > max) {
             return After::HandBack(Some(reason::RETRY_EXHAUSTED));
         }
+
         let RetryDelay { wait, pushed_back } = self.delay(retry, rules.restraint, report, random());
         let left = context.deadline.remaining(now);
         // A retry exactly at the deadline is too late: it would have no time.

@@ -136,6 +136,7 @@ mod tests {
             permit.record(false, now);
         }
         assert_eq!(breakers.get("a").status(now).phase, Phase::Open);
+
         breakers.get("c").admit(now).unwrap().record(true, now);
         assert_eq!(breakers.len(), 2);
         assert_eq!(breakers.get("a").status(now).phase, Phase::Open, "used after b, so kept");

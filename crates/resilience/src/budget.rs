@@ -237,6 +237,7 @@ impl Budget {
             (extra < max).then_some(word + EXTRA)
         });
         place.map_err(|_| BudgetExhausted::Concurrency)?;
+
         let token = self.rate.fetch_update(Relaxed, Relaxed, |word| {
             let rate = self.rate_at(Rate::read(word), now);
             Some(Rate { tokens: rate.tokens.checked_sub(TOKEN)?, ..rate }.word())
@@ -275,6 +276,7 @@ impl Budget {
         if passed == 0 || passed > 0xF_0000 {
             return rate;
         }
+
         let kept = self.ttl_ticks.saturating_sub(passed);
         let old = rate.tokens * kept / self.ttl_ticks;
         let paid = ((rate.calls * self.share) >> 8).max(self.floor);
@@ -380,6 +382,7 @@ mod tests {
         assert_eq!(budget.withdraw(now).unwrap_err(), BudgetExhausted::Concurrency);
         extra.pop();
         assert!(budget.withdraw(now).is_ok());
+
         drop(calls);
         extra.truncate(2);
         let third = budget.withdraw(now).unwrap();

@@ -30,6 +30,7 @@ impl Policy {
                 of(hedge.max_extra),
             ),
         });
+
         let budget = self.budget.map(|budget| {
             format!(
                 "retries and hedges for {}, {} a second at least; {} of those under way, {} at least",
@@ -48,6 +49,7 @@ impl Policy {
                 throttle.window,
             )
         });
+
         let rate = self.rate.map(|rate| {
             let by = if self.share.is_some() { ", by all who share it" } else { "" };
             self.algorithm.describe(rate) + by
@@ -59,6 +61,7 @@ impl Policy {
                 backoff(&restraint.overloaded),
             )
         });
+
         let overall = |most: Duration| format!("{most:?} for the call, queues and waits included");
         let parts = [
             ("overall", self.overall.map(overall)),
@@ -91,6 +94,7 @@ impl Policy {
             (None, None) if self.progressive => "as long as the call".into(),
             (None, None) => return None,
         };
+
         let equally =
             if self.progressive { ", and no more than an equal part of what is left" } else { "" };
         Some(text + equally)
@@ -149,6 +153,7 @@ fn matching(matching: &Matching) -> String {
             text
         }),
     };
+
     let http = list(&matching.http, "any failure");
     let grpc = list(&matching.grpc, "any failure");
     format!("no answer, HTTP {http}, gRPC {grpc}")
@@ -212,6 +217,7 @@ mod tests {
             rate: Some(Quota::new(100, Duration::from_secs(1)).with_burst(10)),
             ..Policy::recommended()
         };
+
         let parts = policy.explain();
         let description = |name| parts.iter().find(|(known, _)| *known == name).unwrap().1.as_str();
         assert_eq!(description("rate"), "100 calls in 1s, 10 at once");

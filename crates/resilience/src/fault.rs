@@ -197,6 +197,7 @@ impl Faults {
         if self.on_until(now).is_none() {
             return FaultPlan::default();
         }
+
         let rules = self.rules.load();
         let Some(rules) = rules.as_ref() else { return FaultPlan::default() };
         let mut plan = FaultPlan::default();
@@ -305,6 +306,7 @@ mod tests {
         let delayed: Vec<_> =
             plans.iter().map(|plan| plan.delay).filter(|d| !d.is_zero()).collect();
         assert!(delayed.len().abs_diff(2_000) < 150, "{}", delayed.len());
+
         let mean = delayed.iter().sum::<Duration>() / delayed.len() as u32;
         assert!(mean.as_micros().abs_diff(20_000) < 500, "{mean:?}");
         assert!((faults.totals().aborted as usize).abs_diff(1_000) < 120);

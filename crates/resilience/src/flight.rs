@@ -143,6 +143,7 @@ where
             number,
             finished: false,
         };
+
         let mut shard = self.0.shard(shard_at);
         if let Some(at) = shard.find(hash, &key)
             && let Some(flight) = shard.flight(at)
@@ -156,6 +157,7 @@ where
             }
             shard.forget(hash, &key);
         }
+
         let load = Load::Waiting(Box::pin(load()));
         let at = shard.begin((hash, key), now, load);
         Ok(joined(at, 0))
@@ -212,6 +214,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         let flight = if self.finished { None } else { shard.flight(at) };
         let number = flight.map(Flight::enter);
         drop(shard);
+
         let keeper = number.map(|number| Self { table, shard_at, at, number, finished: false });
         async move {
             if let Some(keeper) = keeper {
@@ -229,6 +232,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
         if std::mem::replace(&mut self.finished, true) {
             return;
         }
+
         let mut shard = self.table.shard(self.shard_at);
         let Some(flight) = shard.flight(self.at) else { return };
         flight.waiting -= 1;
@@ -239,6 +243,7 @@ impl<K: Eq + Hash, V> Joined<K, V> {
             drop((own_waker, load));
             return;
         }
+
         let mut next_driver = None;
         if flight.driver.is_none_or(|driver| driver == self.number) {
             flight.driver = None;
@@ -283,6 +288,7 @@ where
             return Poll::Pending;
         };
         drop(shard);
+
         // From here until the load is put back or ends, a panic marks it as lost.
         let mut panic_guard = PanicGuard(Some(this));
         let polled = load.as_mut().poll(context);
@@ -310,6 +316,7 @@ impl<K: Eq + Hash, V: Clone> Joined<K, V> {
             shard.clear(self.at);
             return result;
         }
+
         let shared = Arc::new(Mutex::new(result));
         let others = shard.end(self.at, Load::Done(Arc::clone(&shared)));
         drop(shard);

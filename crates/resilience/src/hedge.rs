@@ -116,6 +116,7 @@ mod tests {
         }
         seen.record(Duration::from_micros(3), now);
         assert_eq!(hedge.delay(&seen, now), Some(hedge.min_delay));
+
         // Latencies beyond the tracked range.
         for _ in 0..900 {
             seen.record(TRACKED_MAX, now);

@@ -159,6 +159,7 @@ fn parse_entry(
             MatchingError::OutOfBounds { list, entry: entry.to_owned(), code, min, max }
         })
     };
+
     let range = code(first)?..=code(last)?;
     if range.is_empty() {
         return Err(MatchingError::Backwards { list, entry: entry.to_owned() });
@@ -189,6 +190,7 @@ mod tests {
         for (http, grpc, expected) in cases {
             assert_eq!(Matching::parse(http, grpc).unwrap_err().to_string(), expected);
         }
+
         let huge = "18446744073709551616";
         let error = Matching::parse(huge, "").unwrap_err();
         assert!(matches!(error, MatchingError::NotANumber { .. }), "{error}");

@@ -73,6 +73,7 @@ impl ShuffleShard {
                 continue;
             }
             hand.len = (hand.len + 1).min(self.size);
+
             // The last one falls out; the others move down by one.
             weights[position..hand.len].rotate_right(1);
             hand.cells[position..hand.len].rotate_right(1);

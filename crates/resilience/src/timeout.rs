@@ -129,6 +129,7 @@ mod tests {
         for _ in 0..100 {
             seen.record(Duration::from_millis(10), Mono(0));
         }
+
         let tight = adaptive.limit(&seen, Mono(0)).unwrap();
         // Everything is ten times slower now: attempts time out at the limit, which is recorded as their latency.
         let mut limit = tight;

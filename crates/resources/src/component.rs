@@ -75,6 +75,7 @@ impl Component {
         if let Some(version) = spec.string(report, "version") {
             component.version = version;
         }
+
         component.ignore_errors = spec.switch(report, "ignoreErrors");
         if let Some(timeout) = spec.duration(report, "initTimeout", None) {
             component.init_timeout = timeout;
@@ -92,6 +93,7 @@ impl Component {
             if !self.type_name.starts_with(types) {
                 continue;
             }
+
             let position = Position { line: entry.origin.line, column: entry.origin.column };
             for item in lists::pieces(self.literal(key).unwrap_or_default()) {
                 // A shard is `NAME:WEIGHT`, or a part of the embedded store.
@@ -156,6 +158,7 @@ fn check_type(report: &mut Report, spec: &Fields<'_>, type_name: &str) {
     if type_name.is_empty() {
         return;
     }
+
     let position = spec.position_of("type");
     let (block, rest) = type_name.split_once('.').unwrap_or((type_name, ""));
     if Block::of(type_name).is_none() {

@@ -46,6 +46,7 @@ pub(crate) fn read(report: &mut Report, root: &Node, base: &Configuration) -> Op
         let origin = gateway.origin.clone();
         return Some(Resource { origin, body: Body::Gateway(Box::new(gateway)) });
     }
+
     let resource = read_kind(report, root, base);
     let mut mentions = std::mem::take(&mut report.mentions);
     let mut resource = resource?;
@@ -71,6 +72,7 @@ fn read_kind(report: &mut Report, root: &Node, base: &Configuration) -> Option<R
     let (kind, version) = identify(report, &mut fields)?;
     protection::enforce(report, kind, root);
     report.strict = OWN_KINDS.contains(&kind).then_some(codes::BAD_SAGA);
+
     let head = Head::read(report, &mut fields, kind != "Configuration");
     let origin = report.origin(root.position);
     let body = match kind {
@@ -129,6 +131,7 @@ fn note_not_served(report: &mut Report, root: &Node, kind: &str, name: &str) {
             format!("{kind} {name} is loaded but not supported"),
         );
     }
+
     let message = "an SLO is skipped here: store it with `outrigger slo apply -f FILE`";
     report.note(codes::FOREIGN, position_of("apiVersion"), message);
     let subjects = root.get("spec").map_or(&[][..], Node::entries);
@@ -148,6 +151,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         || kind.is_some_and(|kind| {
             nearest(kind, KINDS.iter().map(|(kind_name, _)| *kind_name)).is_some()
         });
+
     let severity = if is_meant_as_resource { Severity::Error } else { Severity::Warning };
     let (Some(api_version), Some(kind)) = (api_version, kind) else {
         let missing = if api_version.is_none() { "apiVersion" } else { "kind" };
@@ -157,6 +161,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
         report.push(fields.suggest_misspelt_key(issue, missing));
         return None;
     };
+
     let is_own =
         nearest(api_version.split('/').next().unwrap_or_default(), ["outrigger.dev"]).is_some();
     if is_own && kind == Other::SLO {
@@ -177,6 +182,7 @@ fn identify<'n>(report: &mut Report, fields: &mut Fields<'n>) -> Option<(&'stati
             .push(issue.did_you_mean(nearest(kind, KINDS.iter().map(|(kind_name, _)| *kind_name))));
         return None;
     };
+
     if !versions.contains(&version) {
         let message = format!("the kind {kind} does not exist in {api_version}");
         let origin = report.origin(fields.position_of("apiVersion"));

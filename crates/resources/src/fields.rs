@@ -291,6 +291,7 @@ impl<'n> Fields<'n> {
         if let Some(items) = report.protections.list_at(node.position) {
             return Some(items.clone());
         }
+
         let items = match &node.value {
             Value::Scalar(scalar) => return Some(vec![scalar.text.clone()]),
             Value::List(items) => items,
@@ -299,6 +300,7 @@ impl<'n> Fields<'n> {
                 return None;
             }
         };
+
         let mut texts = Vec::new();
         for (i, item) in items.iter().enumerate() {
             match &item.value {
@@ -449,6 +451,7 @@ pub(crate) fn read_duration(
         Some(unit) => spellings::duration_or(text, unit),
         None => spellings::duration(text),
     };
+
     // Elsewhere a bare number has a traditional unit; in policies people mistake it for seconds.
     let bare = text != "0" && text.bytes().all(|byte| byte.is_ascii_digit());
     if bare && parsed.is_ok() && path.starts_with("spec.policies.") {

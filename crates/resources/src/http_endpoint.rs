@@ -95,6 +95,7 @@ impl HttpEndpoint {
             let message = format!("\"{base_url}\" is not an absolute http or https URL");
             report.error(codes::BAD_URL, spec.position_of("baseUrl"), message);
         }
+
         let addresses = spec.texts(report, "addresses").unwrap_or_default();
         let records = read_records(report, &mut spec);
         let connections =
@@ -134,6 +135,7 @@ fn read_records(report: &mut Report, spec: &mut Fields<'_>) -> EndpointRecords {
         }
         return EndpointRecords::Address;
     }
+
     if spec.has("addresses") {
         let message = format!(
             "{} cannot be combined with records: srv: both locate the service",
@@ -153,6 +155,7 @@ fn read_limits(report: &mut Report, mut fields: Fields<'_>) -> ConnectionLimits 
         }
         Some(time)
     };
+
     let max_age = span(report, "maxAge");
     let idle_for = span(report, "idleFor");
     let limits = ConnectionLimits {
@@ -172,6 +175,7 @@ fn read_tls(report: &mut Report, mut fields: Fields<'_>) -> ClientTls {
         part.finish(report);
         source
     };
+
     let root_ca = part(report, "rootCA");
     let certificate = part(report, "certificate");
     let private_key = part(report, "privateKey");
@@ -179,6 +183,7 @@ fn read_tls(report: &mut Report, mut fields: Fields<'_>) -> ClientTls {
         let missing = if certificate.is_some() { "privateKey" } else { "certificate" };
         fields.missing(report, missing);
     }
+
     let choices = [
         ("RenegotiateNever", Renegotiation::Never),
         ("RenegotiateOnceAsClient", Renegotiation::OnceAsClient),

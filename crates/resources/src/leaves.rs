@@ -83,6 +83,7 @@ mod tests {
             ("data.dir=0042 tag=1.10 list=a,010", 0)
         );
         assert_eq!((found[0].origin.line, found[0].origin.column), (2, 3));
+
         for (bad, line) in [("a: 1\nb: 2\na: 3", 3), ("- a", 1), ("a:\n- [b]", 2), ("a: [", 1)] {
             let (_, issues) = leaves(Path::new("o.yaml"), bad.as_bytes());
             assert_eq!((issues.len(), issues[0].origin.line), (1, line), "{bad}");

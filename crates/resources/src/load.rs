@@ -58,6 +58,7 @@ pub fn load(paths: &[PathBuf]) -> (Vec<Resource>, Vec<Issue>) {
             return (resources, issues);
         }
     }
+
     let changing = |path: &PathBuf| {
         let issue = Issue::error(
             codes::FILE_UNREADABLE,
@@ -175,6 +176,7 @@ impl Configuration {
                 None => {}
             }
         }
+
         // The same file may be among the resources too. Only the whole system shows that.
         for (origin, protection) in left_out {
             let name = protection.to_owned();
@@ -187,6 +189,7 @@ impl Configuration {
                 denies: true,
             });
         }
+
         if !has_document && report.errors() == 0 {
             let message = "the file holds no document of kind Configuration";
             report.error(codes::NOT_CONFIGURATION, Position::default(), message);
@@ -242,6 +245,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
             return Vec::new();
         }
     };
+
     // Files that were joined have a byte order mark where each began.
     let text = text.replace("\n\u{feff}", "\n");
     let mut unset = BTreeSet::new();
@@ -257,6 +261,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
             })
         }))
     };
+
     let mut trees = Vec::new();
     let mut altered = BTreeMap::new();
     for document in yaml::documents(&text, &mut expand) {
@@ -285,6 +290,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
         let is_valid = report.errors() == errors_before;
         trees.extend(document.root.map(|root| Tree { root, is_valid }));
     }
+
     for (position, name) in unset {
         let message = format!("the environment variable {name} is not set, so this is empty");
         altered.insert(position, message.clone());
@@ -307,6 +313,7 @@ fn expanded(text: &str, lookup: &mut dyn FnMut(&str) -> String) -> String {
         let before = &rest[..dollar];
         let after = &rest[dollar + 1..];
         output.push_str(before);
+
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let braced = after.strip_prefix('{').and_then(|inside| inside.split_once('}'));
         let (name, left) = match braced {

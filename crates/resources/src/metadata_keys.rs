@@ -104,6 +104,7 @@ impl MetadataKeys {
             if settings.value(&entry.name).is_none_or(|value| key.is_harmless(value)) {
                 continue;
             }
+
             let no_effect = |why: &str| {
                 let message = format!("{subject} has no effect: {why}");
                 issue(Severity::Warning, codes::NO_EFFECT, message)

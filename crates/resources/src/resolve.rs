@@ -100,6 +100,7 @@ pub fn resolve_tls(
     .into_iter()
     .flatten()
     .collect();
+
     let (mut texts, issues) = resolve_all(&parts, endpoint.secret_store.as_deref(), secrets, env);
     let texts = TlsTexts {
         root_ca: texts.remove("rootCA"),
@@ -312,6 +313,7 @@ mod tests {
             [("a".into(), "{uuid}/{namespace}/{appID}/{other}{".into())].into();
         assert_eq!(templates(None).fill(&component, &mut settings), Ok(()));
         assert_eq!(settings["a"], "0-1/prod.shop/shop/{other}{");
+
         settings.insert("pod".into(), "{podName}".into());
         let issue = templates(None).fill(&component, &mut settings).unwrap_err();
         assert_eq!((issue.code, issue.origin.line), ("OUTR-0128", 9));

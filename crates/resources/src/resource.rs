@@ -44,6 +44,7 @@ impl Resource {
         if scopes.iter().any(|scope| scope == app_id) {
             return None;
         }
+
         let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
         let scope = scopes.iter().find(|scope| {
             scope.split(is_separator).any(|word| word.eq_ignore_ascii_case(app_id))

@@ -196,6 +196,7 @@ mod tests {
             assert_eq!(settings.text("WAIT"), Some("250"));
             assert_eq!(settings.switch("on"), Ok(Some(true)));
             assert_eq!(settings.switch("empty"), Ok(None));
+
             for issue in [
                 settings.integer("size", 0..=11).unwrap_err(),
                 settings.switch("bad").unwrap_err(),

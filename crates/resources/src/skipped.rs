@@ -29,6 +29,7 @@ pub(crate) fn protection_in(root: &Node) -> Option<&'static str> {
     if crate::gateway::is_guarded_gateway(root) {
         return Some("caCertificateRefs");
     }
+
     let kinds = match root.get("kind").and_then(Node::text) {
         Some(kind) => vec![nearest(kind, KINDS)?],
         None => KINDS.to_vec(),
@@ -36,6 +37,7 @@ pub(crate) fn protection_in(root: &Node) -> Option<&'static str> {
     if kinds == [ACCESS_POLICY] {
         return Some(ACCESS_POLICY);
     }
+
     let spec = root.get("spec")?;
     let fields = kinds.into_iter().flat_map(declared::fields_of);
     let mut present = fields.filter(|setting| {

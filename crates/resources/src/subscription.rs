@@ -100,6 +100,7 @@ impl Subscription {
             bulk: bulk(report, &mut spec),
             origin,
         };
+
         if is_topic_pattern(&subscription.topic) {
             let topic = &subscription.topic;
             let message = format!(
@@ -109,6 +110,7 @@ impl Subscription {
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
             report.push(issue.remedy("Subscribe to each topic by its name."));
         }
+
         spec.mention(report, "pubsubname", Noun::PUBSUB);
         for key in ["topic", "deadLetterTopic"] {
             spec.mention_within(report, key, Noun::Topic, Some(&subscription.pubsub_name));
@@ -165,12 +167,14 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
         return routes;
     };
     routes.default = fields.string(report, "default");
+
     let mut catch_all = None;
     for mut rule in fields.objects(report, "rules").unwrap_or_default() {
         if catch_all.is_some() {
             let message = "this rule is never reached: an earlier one has no condition";
             report.warn(codes::NO_EFFECT, rule.position(), message);
         }
+
         let origin = report.origin(rule.position());
         let condition = rule.string(report, "match");
         let path = rule.required(report, "path");
@@ -182,6 +186,7 @@ fn routes(report: &mut Report, spec: &mut Fields<'_>) -> Routes {
         }
         rule.finish(report);
     }
+
     routes.default = catch_all.or(routes.default);
     if routes.rules.is_empty() && routes.default.is_none() {
         let message = "spec.routes leads nowhere: it has neither rules nor a default";
@@ -195,6 +200,7 @@ fn bulk(report: &mut Report, spec: &mut Fields<'_>) -> Option<BulkSubscribe> {
     let mut fields = spec.object(report, "bulkSubscribe")?;
     let mut bulk = BulkSubscribe::default();
     let enabled = fields.switch(report, "enabled").unwrap_or(false);
+
     // Zero is how the older files say "the default".
     match fields.integer(report, "maxMessagesCount", 0..=100_000_u32) {
         None | Some(0) => {}

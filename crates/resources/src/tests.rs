@@ -45,6 +45,7 @@ fn every_case_file() {
         .collect();
     names.sort();
     assert!(names.len() >= 10);
+
     for name in names {
         let text = read(&name);
         let (source, expected) = match text.find("#= ") {
@@ -63,6 +64,7 @@ fn every_case_file() {
             (resources.iter().map(describe_resource).collect(), issues)
         };
         lines.extend(issues.iter().map(describe_issue));
+
         let actual: String = lines.iter().map(|line| format!("#= {line}\n")).collect();
         if bless {
             std::fs::write(cases().join(&name), format!("{source}{actual}")).unwrap();

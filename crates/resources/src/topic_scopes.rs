@@ -80,6 +80,7 @@ pub(crate) fn parse_scopes(text: &str) -> Result<BTreeMap<String, BTreeSet<Strin
                 }
                 None => &piece,
             };
+
             let topics = app_id.as_ref().and_then(|app_id| scopes.get_mut(app_id));
             topics
                 .ok_or_else(|| BadScopes::NoEqualsSign(piece.clone()))?

@@ -54,6 +54,7 @@ impl Head {
         for field in CLUSTER_FIELDS {
             metadata.get(field);
         }
+
         let bad = matches!(head.name.as_str(), "." | "..") || head.name.contains(['/', '%']);
         if bad {
             let message = format!("\"{}\" cannot be a name", head.name);
@@ -179,6 +180,7 @@ pub(crate) fn value_source(report: &mut Report, fields: &mut Fields<'_>) -> Opti
         reference.finish(report);
         (!name.is_empty() || !has_other).then_some(ValueSource::Secret { name, key })
     });
+
     // Some tools write an empty value beside a reference to mean "none", so that gets no warning.
     let literal_given = literal.as_deref().is_some_and(|text| !text.is_empty());
     let source_count =

@@ -70,6 +70,7 @@ fn read_rule(report: &mut Report, rule: &mut Fields<'_>) -> WorkflowAccessRule {
     if callers.is_empty() {
         rule.missing(report, "callers");
     }
+
     if workflows.is_empty() && activities.is_empty() {
         let message = format!("{} has neither workflows nor activities", rule.path());
         report.error(codes::MISSING_FIELD, rule.position(), message);
@@ -93,6 +94,7 @@ fn read_operations(report: &mut Report, entry: &mut Fields<'_>) -> Vec<&'static 
     if written.is_empty() {
         entry.missing(report, "operations");
     }
+
     let canonical = |text: &String| {
         let operation = OPERATIONS.into_iter().find(|name| name.eq_ignore_ascii_case(text));
         if operation.is_none() {

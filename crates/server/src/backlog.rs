@@ -82,6 +82,7 @@ pub(crate) async fn signal(
             }
             is_busy |= busy.contains(&true);
         }
+
         kinds.insert("backlog", kinds.values().sum());
         kinds.insert("busy", is_busy.into());
         Ok(kinds)
@@ -146,6 +147,7 @@ pub(crate) async fn gauges(host: &Arc<Host>) -> Vec<Sample> {
     if host.is_store_unavailable() {
         return Vec::new();
     }
+
     let of_app = async |app: StorageName| {
         let kinds = of(host, &app).await.unwrap_or_default().into_iter();
         let sample = |(kind, count): (&str, u64)| Sample {

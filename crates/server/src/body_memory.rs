@@ -57,6 +57,7 @@ impl<M: Deref<Target = BodyMemory>> Reservation<M> {
         if bytes < COUNTED_FROM {
             return Ok(());
         }
+
         let more = bytes.saturating_sub(self.bytes.load(Ordering::Relaxed));
         let used = self.memory.used.fetch_add(more, Ordering::Relaxed).saturating_add(more);
         if used > bytes && used > self.memory.max {
@@ -139,6 +140,7 @@ mod tests {
         let response = held(&memory, Whole(vec![1; MANY].into())).unwrap();
         let refused = held(&memory, Whole(vec![1; MANY].into())).unwrap_err();
         assert_eq!((refused.http().as_u16(), refused.code()), (503, "ERR_BODY_MEMORY"));
+
         // A response counts until its last slice is dropped.
         let rest = response.slice(MANY - 1..);
         drop(response);

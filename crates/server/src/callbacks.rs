@@ -18,6 +18,7 @@ impl FoldedPath {
         } else {
             path = path.to_uppercase().to_lowercase().replace('\u{307}', "");
         }
+
         let mut segments = Vec::new();
         for segment in path.split(['?', '#']).next().unwrap_or_default().split(['/', '\\']) {
             match segment.split(';').next().unwrap_or_default().trim() {
@@ -104,6 +105,7 @@ fn every_spelling_of_a_route_is_that_route() {
     for path in ["/on/kiosks/7", "/on/kiosks-2", "/on", "/x/on/kiosks"] {
         assert!(!FoldedPath::new(path).is("/on/kiosks"), "{path}");
     }
+
     let reserved = [
         "/DAPR/subscribe",
         "/job/a",

@@ -74,6 +74,7 @@ mod tests {
         ] {
             assert_eq!(seconds(text), Ok(expected), "{text}");
         }
+
         for bad in ["soon", "1.5", "-1s", "10 parsecs"] {
             assert!(lifetime(bad).is_err(), "{bad}");
         }

@@ -238,6 +238,7 @@ pub fn find<T: Component>(
                 format!("{kind} store {name} is not configured: there is no {kind} store");
             return Fault::new(none, message);
         }
+
         let message = format!("{kind} store {name} is not found");
         let fault = Fault::new(unknown, &message);
         // Programs that were written for Dapr compare this message.

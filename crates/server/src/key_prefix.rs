@@ -157,6 +157,7 @@ mod tests {
             (Some("namespace"), "prod.shop||k"),
             (Some("Shared"), "shared||k"),
         ];
+
         for (setting, expected) in cases {
             let prefix = KeyPrefix::parse(setting).unwrap();
             assert_eq!(prefix.physical("shop", "prod", "store", "k").unwrap(), expected);

@@ -167,9 +167,11 @@ impl Outages {
                 }
                 Err(_) => return false,
             };
+
             let entry = &mut entries[at];
             entry.cause.clone_from(&cause);
             entry.failed_at = now;
+
             let failures = match entry.state {
                 State::Unavailable => return false,
                 State::Failing(earlier) => earlier + 1,
@@ -182,6 +184,7 @@ impl Outages {
                 if failures < threshold { State::Failing(failures) } else { State::Unavailable };
             entry.state == State::Unavailable
         });
+
         if begins {
             let unavailable = kind.outage_sentence(name);
             let app_id = Some(app_id).filter(|id| !id.is_empty());
@@ -298,6 +301,7 @@ impl Entry {
             let kind = self.kind.word();
             let seconds = self.duration(world).as_secs();
             let app_id = Some(&*self.app_id).filter(|id| !id.is_empty());
+
             // A warning, so that every log that has the start of an outage has its end too.
             tracing::warn!(
                 scope = "health",

@@ -85,10 +85,12 @@ where
                     tx.write(write);
                 }
             }
+
             tx.making_room();
             tx.relaxed();
             Ok::<_, TransactError<StoreFault>>(())
         };
+
         let deadline = Deadline::after(&**space.world(), COMMIT_TIMEOUT);
         loop {
             match space.transact(deadline, rewrite).await.map_err(TransactError::into_error) {

@@ -26,6 +26,7 @@ pub(crate) fn clean(path: &str) -> Cow<'_, str> {
     if segments.is_some_and(|path| path.is_empty() || is_clean(path)) {
         return Cow::Borrowed(path);
     }
+
     let mut resolved: Vec<&str> = Vec::new();
     for segment in path.split('/') {
         match segment {
@@ -104,6 +105,7 @@ pub(crate) async fn read(
     if body.size_hint().exact().is_some_and(|length| length > limit as u64) {
         return Err(too_large());
     }
+
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     while !body.is_end_stream() {
@@ -123,6 +125,7 @@ pub(crate) async fn read(
             return Err(too_large());
         }
         held.grow_to(first.len() + rest.len() + data.len())?;
+
         // Nearly every body is one frame, which is kept as it is.
         if first.is_empty() && rest.is_empty() {
             first = data;

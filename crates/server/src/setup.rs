@@ -22,6 +22,7 @@ impl Host {
                 components.app_pipeline.clone().map(|pipeline| pipeline as Arc<dyn RequestFilter>),
             );
         }
+
         let before = self.components.swap(Arc::clone(&components));
         health::use_components(self, &components);
         for component in &components.registered {
@@ -29,6 +30,7 @@ impl Host {
                 self.metrics.component_ready(&component.type_name);
             }
         }
+
         for key @ (type_name, name) in components.left_out.keys() {
             if !before.left_out.contains_key(key) {
                 self.metrics.component_failed(type_name, name);

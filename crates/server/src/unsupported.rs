@@ -32,6 +32,7 @@ pub(crate) fn fault(operation: &str, components: &Components) -> Fault {
 
         _ => (&catalogue::UNIMPLEMENTED, "there is no such method", "workflow."),
     };
+
     let mut message = format!("{operation} cannot be served: {missing}");
     for ((kind, name), why) in &components.left_out {
         if kind.starts_with(block) {

@@ -121,6 +121,7 @@ impl AppSettings {
             trusted_proxies: proxies
                 .map_err(|why| wrong("gateway.trusted-proxies", why.to_string()))?,
         };
+
         let mut settings =
             Self { channel: None, gateway: Some(gateway), ..Self::read(layers, "gateway", false)? };
         let PortSettings { http, grpc, metrics, .. } = &mut settings.ports;
@@ -176,6 +177,7 @@ fn connection(layers: &Layers) -> AppConnection {
         timeout: layers.duration("app.health.timeout").unwrap_or_default(),
         threshold: positive("app.health.threshold").unwrap_or(3),
     });
+
     AppConnection {
         port: layers.port("app.port"),
         address: layers.owned("app.channel-address").unwrap_or_default(),

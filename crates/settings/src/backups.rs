@@ -33,6 +33,7 @@ impl BackupSettings {
                 None => Ok(None),
             };
         };
+
         if matches!(data, DataLocation::Memory | DataLocation::Host(_)) {
             return refused(
                 "backup.to",
@@ -40,6 +41,7 @@ impl BackupSettings {
                 "give --backup-to to the runtimes that have the data",
             );
         }
+
         let time = |key| layers.duration(key).unwrap_or_default();
         Ok(Some(Self {
             location,

@@ -76,6 +76,7 @@ impl ClusterSettings {
             }
             _ => None,
         };
+
         let voters = given("cluster.voters").and_then(|count| count.parse().ok());
         let mut settings = Self { listen, election_timeout, voters, ..Self::default() };
         if let Some(text) = given("cluster.address") {
@@ -85,6 +86,7 @@ impl ClusterSettings {
             settings.address =
                 Some(address(text).ok_or_else(|| wrong("cluster.address", &what, help))?);
         }
+
         if let Some(text) = given("peer.direct-address") {
             let what =
                 format!("{text:?} is not an address at which other hosts can reach this one");
@@ -94,6 +96,7 @@ impl ClusterSettings {
             settings.direct_address =
                 Some(address.ok_or_else(|| wrong("peer.direct-address", &what, help))?);
         }
+
         settings.read_secrets(layers)?;
         settings.admission = AdmissionSettings::read(layers);
         if let Some((nodes, secret)) = token_in(layers, "cluster.join", TOKEN_PREFIX, read_token)? {
@@ -108,6 +111,7 @@ impl ClusterSettings {
                 _ => return Err(wrong("cluster.join", what, help)),
             };
         }
+
         if settings.asks_for_node()
             && (layers.switch("data.ephemeral") || layers.text("data.store").is_some())
         {
@@ -134,10 +138,12 @@ impl ClusterSettings {
                 ));
             }
         }
+
         self.host = token_in(layers, "cluster.secret", HOST_TOKEN_PREFIX, read_host_token)?;
         if self.host.is_none() {
             self.secret = secret_in(layers, "cluster.secret")?;
         }
+
         self.previous_secret = secret_in(layers, "cluster.previous-secret")?;
         if self.previous_secret.is_some() && self.secret.is_none() {
             let what = "the previous secret is given without the new one";
@@ -221,6 +227,7 @@ pub fn address(text: &str) -> Option<String> {
     if text.len() >= 300 || text.contains(['@', ',']) {
         return None;
     }
+
     let authority: Authority = text.parse().ok()?;
     let host = authority.host().to_ascii_lowercase();
     let port = if host.len() == text.len() {

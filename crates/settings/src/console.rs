@@ -36,6 +36,7 @@ impl ConsoleSettings {
                 return Err(wrong(key, "the console needs a certificate and its key", help));
             }
         };
+
         let key = "console.listen-address";
         let address = address(layers, key, layers.text(key).unwrap_or_default())?;
         let is_behind_proxy = layers.switch("console.behind-proxy");
@@ -47,6 +48,7 @@ impl ConsoleSettings {
                 help,
             ));
         }
+
         let trace_url = layers.owned("console.trace-url");
         let is_link = |url: &str| {
             ["http://", "https://"].iter().any(|scheme| url.starts_with(scheme))
@@ -60,6 +62,7 @@ impl ConsoleSettings {
                 help,
             ));
         }
+
         let hosts = layers
             .list("console.hosts")
             .iter()

@@ -44,6 +44,7 @@ impl FeedSettings {
                 "resources come from files or from the controller, not from both",
             ));
         }
+
         let configurations = layers.list("config.paths");
         if configurations.iter().any(|name| name.contains('/') || name.starts_with('.')) {
             return Err(wrong(
@@ -51,6 +52,7 @@ impl FeedSettings {
                 "with the controller, this is the name of a Configuration, not a file",
             ));
         }
+
         let needed = |key: &str| {
             layers.owned(key).ok_or_else(|| {
                 wrong(

@@ -71,6 +71,7 @@ fn argument(setting: &'static Setting) -> Arg {
     if let Some(default) = setting.default {
         help = format!("{help} [default: {default}]");
     }
+
     let argument = Arg::new(setting.key)
         .long(setting.flag)
         .visible_aliases(setting.aliases.iter().copied())
@@ -80,6 +81,7 @@ fn argument(setting: &'static Setting) -> Arg {
         .allow_hyphen_values(matches!(setting.value_type, ValueType::Port | ValueType::Number))
         .allow_negative_numbers(setting.value_type != ValueType::Switch)
         .action(ArgAction::Append);
+
     let argument = match setting.short {
         Some(letter) => argument.short(letter),
         None => argument,

@@ -51,6 +51,7 @@ impl Layers {
                 .at(&origin)
                 .help("give it a value, or leave the flag out; a shell variable may be unset"));
             }
+
             if let Some(replacement) = setting.special(value) {
                 replacement.clone_into(value);
                 continue;

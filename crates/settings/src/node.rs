@@ -139,6 +139,7 @@ impl IdentitySettings {
             },
             (None, None) => IdentitySource::Unset,
         };
+
         let time = |key| (layers.duration(key).unwrap_or_default(), layers.is_set(key));
         let enabled = layers.text("mtls.enabled").map(|_| layers.switch("mtls.enabled"));
         Ok(Self {
@@ -166,6 +167,7 @@ pub fn authority_at(text: &str, origin: &str) -> Result<(String, u16), Failure> 
         let fits = !host.is_empty() && !host.contains(['/', '@', '?', '#']);
         fits.then(|| (host.to_owned(), port))
     });
+
     parts.ok_or_else(|| {
         let what = format!("{:?} is not a valid address of a certificate authority", without_secrets(text));
         Failure::new("OUTR-0001", Exit::Usage, what)
@@ -201,6 +203,7 @@ impl NodeSettings {
             Some("embedded") => ComponentsMode::Embedded,
             _ => mode,
         };
+
         let cluster = ClusterSettings::read(layers)?;
         let data = DataLocation::read(layers, cluster.credentials(), environment)?;
         let second = Duration::from_secs(1);

@@ -46,6 +46,7 @@ impl PodSettings {
         if host.secret.is_some() {
             return Err(wrong("a runtime has either --store-root or --cluster-secret"));
         }
+
         Ok(Some(Self {
             token_file: token_file.into(),
             nodes: host.addresses.clone(),

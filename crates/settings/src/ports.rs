@@ -130,6 +130,7 @@ fn bind_all(addresses: &[IpAddr], number: u16) -> Result<Bound, (ErrorKind, Stri
             Err(error) => return Err(failed(error)),
         }
     }
+
     // Some clients try ::1 first for "localhost", so bind it too if the machine has it.
     if loopback_only {
         sockets.extend(listen((Ipv6Addr::LOCALHOST, port).into(), true).ok());
@@ -185,6 +186,7 @@ fn refused(port: &Port, (kind, reason): (ErrorKind, String)) -> Failure {
     if kind == ErrorKind::AddrInUse {
         return taken(port);
     }
+
     let failure =
         Failure::new("OUTR-0005", Exit::Failed, format!("cannot listen on port {}", port.number))
             .at(format!("--{}", port.flag))

@@ -131,6 +131,7 @@ mod tests {
         for bad in ["Mi", "4 parsecs", "-1", "99999999999999999999"] {
             assert!(size.check(bad).is_err(), "{bad}");
         }
+
         let mut layers = Layers::default();
         for (key, given, expected) in [
             ("log.level", "Warning", "warn"),
@@ -155,10 +156,12 @@ mod tests {
                 Some(u64::MAX)
             );
         }
+
         assert_eq!(
             with("limits.header-size", "-1").unwrap().bytes("limits.header-size"),
             Some(4096)
         );
+
         for (key, value, millis) in [
             ("shutdown.grace", "-1", 5_000),
             ("shutdown.grace", "0", 0),

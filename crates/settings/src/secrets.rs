@@ -57,6 +57,7 @@ mod tests {
                 is_refused,
                 ["admin-token", "dapr-api-token", "app-api-token"].contains(&setting.flag)
             );
+
             for place in 0..name.len() {
                 let mut slip = name.clone();
                 slip.remove(place);

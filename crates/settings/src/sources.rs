@@ -27,6 +27,7 @@ pub fn read_environment(layers: &mut Layers, environment: &Environment) -> Resul
         }
     }
     layers.typos.extend(typos(environment));
+
     let is_known = |name: &str| CATALOGUE.iter().any(|setting| setting.variable() == name);
     let stray =
         environment.pairs().find(|(name, _)| name.starts_with("OUTRIGGER__") && !is_known(name));
@@ -75,6 +76,7 @@ pub(crate) fn read_file(
             .shown(&issue.origin)
             .help(issue.remedy.clone()));
     }
+
     for Leaf { key, values, origin } in leaves {
         let matching = CATALOGUE.iter().find(|setting| setting.key.eq_ignore_ascii_case(&key));
         let setting = matching.ok_or_else(|| unknown_key(&key, &origin))?;
@@ -84,6 +86,7 @@ pub(crate) fn read_file(
                 .at(origin)
                 .help(format!("set {}", setting.variable())));
         }
+
         if setting.value_type != ValueType::List && values.len() > 1 {
             let what = format!("{key} takes one value, not a list");
             return Err(Failure::new("OUTR-0001", Exit::Usage, what).at(&origin).shown(&origin));
@@ -101,6 +104,7 @@ fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
         .shown(origin);
     let keys = || CATALOGUE.iter().map(|setting| setting.key);
     let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
+
     // Each segment must resemble its counterpart: `server.port` is not a typo for `peer.port`.
     let is_alike = |candidate: &&str| {
         let mut words = key.split('.').zip(candidate.split('.'));
@@ -116,6 +120,7 @@ fn unknown_key(key: &str, origin: &FileOrigin) -> Failure {
             };
             CATALOGUE.iter().find(has_flag).map(|setting| setting.key)
         });
+
     let failure = match near {
         Some(near) => failure.help(format!("did you mean {near}?")),
         None => failure,

@@ -109,6 +109,7 @@ impl StoreHost {
                 .at(origin)
                 .help("give --store or --ephemeral"));
         }
+
         let unusable = || {
             // A connection string such as `host=db password=..` is not quoted at all.
             let shown = without_secrets(text);
@@ -117,10 +118,12 @@ impl StoreHost {
                 .at(&origin)
                 .help("give outrigger://HOST:PORT, where PORT is the port for other hosts (50002 unless it was changed), or postgres://USER@HOST/DATABASE")
         };
+
         let addresses =
             text.strip_prefix("outrigger://").and_then(cluster::addresses).ok_or_else(unusable)?;
         let stores = data_dir::choose(layers.text("data.dir"), environment)?.join("stores");
         let folder_of = |address: &String| stores.join(folder_name(address));
+
         // The certificate is found again if the list has changed.
         let existing = addresses.iter().map(folder_of).find(|folder| folder.exists());
         Ok(Self {

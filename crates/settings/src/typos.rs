@@ -84,6 +84,7 @@ fn likeness(written: &str, intended: &str) -> Option<Likeness> {
         let is_ours = intended.first() == Some(&"OUTRIGGER");
         return Some(if is_ours { Likeness::Typo } else { Likeness::Similar });
     }
+
     // `DAPR_API_KEY`. Many apps have an `APP_API_KEY` of their own.
     if let ([start @ .., "KEY" | "SECRET"], [known @ .., "TOKEN"]) = (&written[..], &intended[..])
         && start == known
@@ -97,6 +98,7 @@ fn likeness(written: &str, intended: &str) -> Option<Likeness> {
             matches!(intended[..], [first, _, last] if first != "APP" && written == [first, last]);
         return lacks_middle.then_some(Likeness::Similar);
     }
+
     let mut differing =
         written.into_iter().zip(intended).filter(|(written, intended)| written != intended);
     differing.try_fold(Likeness::Typo, |least, (written, intended)| {

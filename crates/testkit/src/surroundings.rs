@@ -56,6 +56,7 @@ impl Surroundings {
             command: String::new(),
             resources: Vec::new(),
         });
+
         let running = Running {
             pid,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -67,6 +68,7 @@ impl Surroundings {
             apps: apps.collect(),
             console: None,
         };
+
         let announcement = Announcement::write(&self.folder.path().join(RUN_FOLDER), running)?;
         self.announcement.get_or_init(|| announcement);
         Ok(())

@@ -25,6 +25,7 @@ pub(crate) fn read(
             format!("the body has more than {VALUES_MAX} values"),
         ));
     }
+
     let mut message = DynamicMessage::new(input.clone());
     if json.is_empty() {
         // Servers expect the message of the body to be there.
@@ -38,6 +39,7 @@ pub(crate) fn read(
             format!("{{{}:{inner}}}", Json::from(field.json_name()))
         };
         let whole = fields.iter().rev().fold(value.get().to_owned(), around);
+
         // The library refuses unknown members of an `Empty`, whatever its options say.
         if input.full_name() != "google.protobuf.Empty" || !whole.starts_with('{') {
             if let Some(quoted) = quote_inexact(&whole) {

@@ -40,6 +40,7 @@ impl Call {
         if encoded.len() > message_max {
             return Err(Status::too_large("the request message", message_max));
         }
+
         Ok(Self {
             path: grpc_path(&route.method),
             message: [&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat().into(),
@@ -93,6 +94,7 @@ impl Call {
                 }
                 _ => return Err(Status::internal("the response is not gRPC")),
             }
+
             if self.is_answered && !self.is_stream {
                 return Err(Status::internal("the response has more than one message"));
             }
@@ -103,6 +105,7 @@ impl Call {
                 break;
             }
             self.pending.advance(PREFIX);
+
             let message = self.pending.split_to(length).freeze();
             let json = self.json(message).map_err(|error| {
                 Status::internal(format!("the response cannot be shown as JSON: {error}"))
@@ -129,6 +132,7 @@ impl Call {
                 kind = field.kind();
             }
         }
+
         let mut writer = Writer::new(self.message_max);
         writer.value(&value, &kind)?;
         Ok(writer.out)

@@ -29,6 +29,7 @@ pub(crate) fn compile(
     };
     let mut imports = Imports::new(&path, search);
     let mut compiled = open(name, &imports);
+
     // The wide search guesses, so it must have no say about a file that compiles without it.
     if search == Search::Exact && compiled.is_err() && !imports.missing().is_empty() {
         imports = Imports::new(&path, Search::Wide);
@@ -36,6 +37,7 @@ pub(crate) fn compile(
     }
     let mut compiler =
         compiled.map_err(|error| LoadError::Compiler(explain(&error, proto, &imports)))?;
+
     // An `Any` may hold these without an import. One that conflicts with the user's own is left out.
     let well_known = ["any", "empty", "field_mask", "struct", "timestamp", "wrappers"];
     for name in well_known
@@ -46,6 +48,7 @@ pub(crate) fn compile(
     {
         drop(compiler.open_file(name));
     }
+
     let named = std::path::absolute(proto).map_err(failed)?;
     let as_named = |import: &str| {
         if import == name {
@@ -54,6 +57,7 @@ pub(crate) fn compile(
         let read = imports.path(import)?;
         Some(way_to(&named, &read, import).unwrap_or(read))
     };
+
     let files = compiler.files().filter_map(|file| as_named(file.name())).collect();
     let pool = compiler.descriptor_pool();
     // The entry of a `map<..>` has no line. One that is written by hand can be malformed, on which the libraries panic.

@@ -127,6 +127,7 @@ impl FileResolver for Imports {
         {
             return found;
         }
+
         // An empty file does if only its options are used. If a type is used, the compiler fails there.
         self.seen.borrow_mut().missing.insert(name.to_owned());
         File::from_source(name, "")

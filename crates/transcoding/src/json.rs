@@ -68,6 +68,7 @@ impl Writer {
                 let kind = kind
                     .as_message()
                     .map_or(Kind::String, |entry| entry.map_entry_value_field().kind());
+
                 // The same message gives the same bytes, which caches rely on.
                 let mut entries: Vec<_> = map.iter().collect();
                 entries.sort_by_key(|(key, _)| *key);
@@ -109,6 +110,7 @@ impl Writer {
             )));
         }
         self.depth += 1;
+
         let descriptor = message.descriptor();
         let name = descriptor.full_name().strip_prefix("google.protobuf.").unwrap_or_default();
         let has_own_form =
@@ -118,6 +120,7 @@ impl Writer {
         if is_object {
             self.out.push(b'{');
         }
+
         if let Some(type_url) = type_url {
             self.key("@type")?;
             self.text(type_url)?;
@@ -125,6 +128,7 @@ impl Writer {
                 self.key("value")?;
             }
         }
+
         if name == "Any" {
             self.any(&message.transcode_to()?, descriptor.parent_pool())?;
         } else if has_own_form && let Some(wrapped) = descriptor.get_field_by_name("value") {
@@ -135,6 +139,7 @@ impl Writer {
         } else {
             self.fields(message)?;
         }
+
         if is_object {
             self.out.push(b'}');
         }

@@ -68,9 +68,11 @@ impl Transcoder {
                 routes.extend(bindings.into_iter().map(Arc::new));
             }
         }
+
         if routes.is_empty() {
             return Err(LoadError::NoMethod(proto.to_owned()));
         }
+
         // The last declaration wins, as in grpc-gateway, for which existing files are written. But a custom verb comes first, or
         // `/books/{id}` would take `7:archive` for an id.
         routes.reverse();

@@ -26,6 +26,7 @@ pub(crate) fn imply(
     if mask == body || message.has_field(mask) {
         return Ok(());
     }
+
     let root = if json.is_empty() {
         Json::Null
     } else {
@@ -51,6 +52,7 @@ pub(crate) fn imply(
             if size > message_max {
                 return Err(Status::too_large("the field mask", message_max));
             }
+
             let inner = field
                 .as_ref()
                 .and_then(parameters::single_message)
@@ -64,6 +66,7 @@ pub(crate) fn imply(
             }
         }
     }
+
     paths.sort();
     if let Some(mask) = message.get_field_mut(mask).as_message_mut() {
         parameters::set_paths(mask, paths).map_err(Status::invalid)?;

@@ -62,6 +62,7 @@ pub(crate) fn from_query(
     if query.contains(';') {
         return Err(ParameterError::Semicolon);
     }
+
     let mut seen = HashSet::new();
     for pair in query.replace('+', " ").split('&') {
         let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
@@ -226,6 +227,7 @@ fn nanoseconds(text: &str) -> Option<i64> {
             "h" => 3_600_000_000_000,
             _ => return None,
         };
+
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
         let nanos =

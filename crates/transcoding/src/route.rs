@@ -32,6 +32,7 @@ impl Route {
                 shown: Vec::new(),
             }]);
         };
+
         let more = rule.get_field_by_name("additional_bindings");
         let more = more.as_deref().and_then(Value::as_list).unwrap_or_default();
         let rules = [rule].into_iter().chain(more.iter().filter_map(Value::as_message));
@@ -50,11 +51,13 @@ impl Route {
                 (field.name().to_uppercase(), path.as_str().unwrap_or_default().to_owned())
             }
         };
+
         let parsed = verb.parse().map_err(|_| RuleError::Method(verb.clone()))?;
         let template = Template::parse(&path)?;
         for (name, _) in &template.variables {
             fields(method.input(), name)?;
         }
+
         let within = |message, name: &str| match name {
             "" | "*" => Ok(Vec::new()),
             name => fields(message, name),
@@ -83,6 +86,7 @@ impl Route {
                 "a method that takes a stream can be called only with gRPC",
             ));
         }
+
         let mut message = DynamicMessage::new(self.method.input());
         let mut taken = Vec::new();
         if let Some(fields) = &self.body {
@@ -93,6 +97,7 @@ impl Route {
             parameters::from_path(&mut message, name, raw).map_err(Status::invalid)?;
             taken.push(name.split('.').collect());
         }
+
         let body_fields = self.body.as_deref().unwrap_or_default();
         if !query.is_empty() && !self.body.as_ref().is_some_and(Vec::is_empty) {
             parameters::from_query(&mut message, query, &taken).map_err(Status::invalid)?;

@@ -80,6 +80,7 @@ impl Status {
         let packed = String::from_utf8_lossy(text("grpc-status-details-bin"));
         let packed =
             BASE64_STANDARD_NO_PAD.decode(packed.trim_end_matches('=')).unwrap_or_default();
+
         // Code and message matter more than a detail that cannot be read, of which only the type is shown.
         let show = |any: &Any| {
             let mut writer = Writer::new(0);

@@ -19,12 +19,14 @@ impl Template {
         let mut rest =
             text.strip_prefix('/').ok_or_else(|| RuleError::RelativePath(text.to_owned()))?;
         let mut template = Self::default();
+
         // After a variable, the verb is all that follows and may have colons of its own.
         let colon = rest.rfind("}:").map(|at| at + 1).or_else(|| rest.rfind(':'));
         if let Some(colon) = colon.filter(|colon| !rest[*colon..].contains(['/', '}'])) {
             template.suffix = rest[colon..].to_owned();
             rest = &rest[..colon];
         }
+
         loop {
             let start = template.segments.len();
             if let Some((variable, after)) =
@@ -39,6 +41,7 @@ impl Template {
                 template.segments.push(segment.to_owned());
                 rest = after;
             }
+
             if rest.is_empty() {
                 break;
             }
@@ -46,6 +49,7 @@ impl Template {
                 .strip_prefix('/')
                 .ok_or_else(|| RuleError::TextAfterVariable(text.to_owned()))?;
         }
+
         let is_literal = |segment: &str| !segment.contains(['{', '}', '*', '?', '#', ' ']);
         if let Some(odd) = template
             .segments
@@ -94,6 +98,7 @@ impl Template {
             return None;
         }
         let parts: Vec<_> = path.split('/').collect();
+
         // What follows a `**` is counted from the end.
         let at = |index| {
             if deep.is_some_and(|deep| index > deep) {
@@ -102,6 +107,7 @@ impl Template {
                 index
             }
         };
+
         let fits = |(index, segment): (usize, &String)| {
             segment.starts_with('*')
                 || percent_decode_str(parts[at(index)]).eq(percent_decode_str(segment))
@@ -115,6 +121,7 @@ impl Template {
                 text
             }
         };
+
         self.segments
             .iter()
             .enumerate()

@@ -101,6 +101,7 @@ fn path_query_and_body_fill_the_message() {
         let response: Value = serde_json::from_str(&echo(&shop, request, body)).unwrap();
         assert_eq!(response.pointer(place), Some(&expected), "{request} {body}");
     }
+
     let defaults = r#"{"name":"","unitPrice":"0","part":null,"sizes":[],"stock":{},"any":null,"wait":null,"mask":null,"doc":null,"weight":null}"#;
     assert_eq!(echo(&shop, ADD, ""), defaults);
     let call = call(&shop, "GET /items/a", "").unwrap();
@@ -225,6 +226,7 @@ fn imports_are_found_beside_and_above_and_win_over_those_built_in() {
         ("shop/v1/far.proto", b"message Far {}"),
         ("google/api/http.proto", b"message Own {}"),
     ];
+
     let loaded = load(&files).unwrap();
     assert_eq!(loaded.files().len(), files.len());
     assert!(files.iter().all(|(name, _)| loaded.files().iter().any(|path| path.ends_with(name))));
@@ -255,6 +257,7 @@ fn errors_at_load_name_file_and_line() {
         let error = load(&[("a.proto", &text), ("broken.proto", b"\nbroken")]).unwrap_err();
         assert!(error.contains(place) && error.contains(cause), "{error}");
     }
+
     assert!(
         Transcoder::load("gone.proto".as_ref())
             .unwrap_err()
@@ -291,6 +294,7 @@ fn options_and_common_messages_need_no_file() {
           option (x.service) = 'a';
           rpc Get(M) returns (M) { option (x.http) = 1; option (google.api.http).get = '/m'; }
         }";
+
     let loaded = load(&[("a.proto", main)]).unwrap();
     let expected = r#"{"cost":{"currencyCode":"","units":"5","nanos":0}}"#;
     assert_eq!(echo(&loaded, "GET /m?price.units=5", ""), expected);
@@ -325,6 +329,7 @@ fn a_mask_in_a_query_gets_the_names_of_the_file() {
         message Mask { repeated string paths = 1; }
         message Seen { Mask mask = 1; }
         service S { rpc Change(Ask) returns (Seen) { option (google.api.http) = { patch: '/book' body: 'book' response_body: 'mask.paths' }; } }";
+
     let loaded = load(&[("a.proto", main)]).unwrap();
     for (query, expected) in [
         ("updateMask=subTitle,firstPart.isbn13", json!(["sub_title", "first_part.isbn_13"])),

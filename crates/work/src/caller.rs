@@ -117,6 +117,7 @@ impl Caller<'_> {
                 NoAnswer::Open(Open::Tripped { wait }) => wait,
                 NoAnswer::Open(_) => PROBING_PAUSE,
             };
+
             tokio::select! {
                 biased;
                 () = self.leaving.cancelled() => return Err(no_answer),
@@ -151,6 +152,7 @@ mod tests {
         let policy = Policy { breaker: Some(BreakerSettings::default()), ..Policy::default() };
         let state = PolicyState::new(&policy);
         let caller = Caller { world: &*world, policy: &policy, state: &state, leaving: &leaving };
+
         // Calls an app that is unavailable for a minute. Returns the result and the seconds that it took.
         let call = async |seconds| {
             let start = world.mono();
@@ -160,6 +162,7 @@ mod tests {
             let due = Deadline::after(&*world, Duration::from_secs(seconds));
             (caller.call(due, |()| Class::Success, attempt).await, passed())
         };
+
         let unavailable = Err(NoAnswer::Away("down".into()));
         assert_eq!(call(100).await, (Ok(()), 60));
         assert_eq!(call(10).await, (unavailable.clone(), 8));

@@ -35,6 +35,7 @@ impl Slots {
                 renewed => renewed.is_ok(),
             }
         };
+
         let renewing = async {
             let mut pause = *lease / 3;
             loop {
@@ -42,6 +43,7 @@ impl Slots {
                 pause = if renew().await { *lease / 3 } else { RETRY_DELAY.min(*lease / 10) };
             }
         };
+
         tokio::select! {
             biased;
             () = work => {}
@@ -77,6 +79,7 @@ impl Slots {
                 let _changed = within(world, until, changes.changed()).await;
                 continue;
             }
+
             // The margin is for a renewal that the store has lost in a crash.
             let is_closed = expires_at.is_some_and(|at| self.space.now().plus(lease / 2) < at);
             if is_closed || std::mem::replace(&mut was_missing, true) {

@@ -246,6 +246,7 @@ impl Keys {
             self.space.world().sleep(self.lease).await;
             claimed = claim().await;
         }
+
         // An attempt that does nothing leaves an earlier one as unknown as it was.
         let not_done = if findings.exists.load(Ordering::Relaxed) {
             Ending::Interrupted
@@ -263,6 +264,7 @@ impl Keys {
                 return Err(fault);
             }
         }
+
         let (ending, output) = tokio::select! {
             biased;
             handled = handler => handled,
@@ -288,6 +290,7 @@ impl Keys {
         findings
             .is_suspected
             .store(entry.as_ref().is_some_and(|entry| entry.is_suspected), Ordering::Relaxed);
+
         let may_have_expired = self
             .details
             .first_sent
@@ -298,11 +301,13 @@ impl Keys {
             None if may_have_expired => Some(Known::Interrupted),
             None => None,
         };
+
         match known {
             Some(Known::Interrupted) if request.repeats_interrupted => {}
             Some(known) => return Ok(Some(known)),
             None => {}
         }
+
         if !self
             .undo(&tx, lifetime, self.details.undone_step.as_ref(), request.undoes.as_ref())
             .await?
@@ -331,6 +336,7 @@ impl Keys {
         let mut entry = self.read(tx, key).await?;
         let now = self.space.now();
         let has_expired = |entry: &Entry| !entry.is_suspected && entry.held_until_ms <= now.0;
+
         // The store's time has been set back since.
         let is_from_future =
             |entry: &Entry| Wall(entry.held_until_ms).since(now) > self.lease + AHEAD_MAX;
@@ -355,6 +361,7 @@ impl Keys {
             }
             Ok(())
         };
+
         let mut pause = self.lease / 3;
         loop {
             self.space.world().sleep(pause).await;
@@ -366,6 +373,7 @@ impl Keys {
         if self.read(&tx, &request.key).await?.is_none_or(|entry| entry.holder != holder) {
             return Ok(());
         }
+
         let mut entry = self.entry_of(request);
         match ending {
             Ending::Answered(response) => entry.response = Some(response.clone()),

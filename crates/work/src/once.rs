@@ -75,6 +75,7 @@ impl Reservation {
             new.keys().for_each(|key| tx.write(remember(space, key.clone(), pending, lease)));
             Ok(Ok(new))
         };
+
         let world = space.world();
         let mut changes = None;
         loop {
@@ -135,6 +136,7 @@ impl Reservation {
             if self.ids.is_empty() {
                 return Ok(());
             }
+
             let release = async |tx: Tx| {
                 let stored = try_join_all(self.ids.keys().map(|key| tx.get_raw(key))).await?;
                 for (key, stored) in self.ids.keys().zip(stored) {

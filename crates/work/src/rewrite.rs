@@ -45,6 +45,7 @@ pub async fn rewrite_range<K: KeyTuple, V: Record>(
         let Some(last) = rows.last() else { return Ok(total) };
         rest = rest.after(&last.stored_key);
         rows.retain(|row| is_wanted(&row.value));
+
         let body = async |tx: Tx| {
             let mut count = 0;
             for row in &rows {

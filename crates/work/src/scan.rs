@@ -79,6 +79,7 @@ impl<'a, K: KeyTuple, V: Record> Scan<'a, K, V> {
         if self.page.as_slice().is_empty() {
             self.read_page().await?;
         }
+
         let Some(Entry { key: stored_key, value }) = self.page.next() else { return Ok(None) };
         let bytes = stored_key.len() + value.bytes.len();
         let revision = value.revision;

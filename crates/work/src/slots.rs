@@ -115,6 +115,7 @@ impl Slots {
             () = self.space.until_released() => {}
             () = &mut stop => return,
         }
+
         let mut joining = self.joining.clone();
         let mut tasks = BTreeMap::<u32, Task>::new();
         let mut ends = FuturesUnordered::new();
@@ -125,6 +126,7 @@ impl Slots {
             joining.running = running.collect();
             let draining = tasks.iter().filter(|(_, task)| task.draining.is_cancelled());
             joining.draining = draining.map(|(slot, _)| *slot).collect();
+
             let is_member = joining.session.is_some();
             let wait = if is_member { joining.lifetime } else { Duration::ZERO };
             let joined = async {
@@ -134,6 +136,7 @@ impl Slots {
                 let deadline = Deadline::after(world, wait / 2 + JOIN_TIMEOUT);
                 self.groups.join(&joining, wait, deadline).await
             };
+
             let stopped = async {
                 (&mut stop).await;
                 // The first request may finish: its session would be unknown, and keep slots until it expires.
@@ -150,6 +153,7 @@ impl Slots {
                 }
                 joined = joined => joined,
             };
+
             let Assignment { session, start, drain, stop: lost, .. } = match joined {
                 Ok(assignment) => assignment,
                 Err(error) => {
@@ -170,11 +174,13 @@ impl Slots {
             for running in lost {
                 tasks.remove(&running.slot);
             }
+
             for owned in drain {
                 if let Some(task) = tasks.get(&owned.slot) {
                     task.draining.cancel();
                 }
             }
+
             for owned in start {
                 let running = Running { slot: owned.slot, epoch: owned.epoch };
                 let (started, ended) = self.start(running, &task);

@@ -42,6 +42,7 @@ async fn a_scan_crosses_pages_and_ends_at_either_limit() {
     for number in 0..12 {
         set(&space, 1, number, 1 << 20).await;
     }
+
     let snapshot = space.snapshot(Level::Linearizable).await.unwrap();
     let scan = |limit| Scan::new(&*snapshot, &DUE, DUE.range(&prefix())).limit(limit);
     for (mut scan, numbers, has_more) in [
@@ -103,6 +104,7 @@ fn member(space: &Space) -> (Arc<Mutex<Vec<Slot>>>, CancellationToken) {
             world.sleep(2 * SECOND).await;
         }
     };
+
     let run = async move { slots.run(stopped.cancelled(), task).await };
     drop(space.world().spawn("member", Box::pin(run)));
     (given, stop)
@@ -183,6 +185,7 @@ async fn processes_on_standby_are_members_only_while_there_is_no_other() {
         };
         drop(world.spawn("member", Box::pin(run)));
     }
+
     let members_after = async |seconds| {
         world.sleep(seconds * SECOND).await;
         Slots::new(&space, "store", "app", 4).status().await.unwrap().members.len()
@@ -192,6 +195,7 @@ async fn processes_on_standby_are_members_only_while_there_is_no_other() {
     for _ in 0..30 {
         assert_eq!(members_after(1).await, 2);
     }
+
     let (_, stop) = member(&space);
     assert_eq!((members_after(4).await, members_after(60).await), (1, 1));
     standby.send_replace(false);

@@ -116,6 +116,7 @@ impl<K: KeyTuple, V: Record> Timers<K, V> {
                 self.cursor = None;
                 continue;
             }
+
             let at_most = starts_over.unwrap_or(SLEEP_MAX);
             let timer = match (timers.wait, starts_over) {
                 (Some(wait), _) => sleep_until_due(&**world, wait, at_most),

@@ -56,6 +56,7 @@ impl Contents {
             return;
         }
         self.entries.push(Entry::Page { path: path.clone(), depth });
+
         // The README at the root is no index: its folder holds everything.
         let folder = path.with_file_name("");
         if !path.ends_with("README.md") || folder.as_os_str().is_empty() {
@@ -82,6 +83,7 @@ mod tests {
             ("docs/b/README.md", "[a](../a.md) [c](c.md)"),
             ("docs/b/c.md", ""),
         ]);
+
         let page = |path: &str, depth| Entry::Page { path: path.into(), depth };
         let expected = [
             page(INDEX, 0),

@@ -29,6 +29,7 @@ fn write_input(home: &Path) -> Result<()> {
     if home.exists() {
         fs::remove_dir_all(home)?;
     }
+
     let mut files = pages::prepare(&Tree::of_repository()?);
     files.insert("mermaid.js".into(), Content::CopyOf(tools::mermaid(SETTINGS)?));
     for (place, content) in files {
@@ -40,6 +41,7 @@ fn write_input(home: &Path) -> Result<()> {
         };
         written.with_context(|| format!("cannot write {}", path.display()))?;
     }
+
     for file in ["book.toml", "site.css", "diagrams.js"] {
         fs::copy(Path::new(SETTINGS).join(file), home.join(file))?;
     }

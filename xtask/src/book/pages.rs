@@ -52,6 +52,7 @@ pub(super) fn prepare(tree: &Tree) -> BTreeMap<PathBuf, Content> {
         if !reached.insert(path.clone()) {
             continue;
         }
+
         let place = place(tree, &path);
         let content = match Kind::of(tree, &path) {
             Kind::Asset => Content::CopyOf(path),
@@ -154,6 +155,7 @@ fn summary(tree: &Tree, reached: &BTreeSet<PathBuf>) -> String {
             }
         });
     }
+
     // mdBook renders only what the summary lists. The sidebar folds entries of this depth away.
     summary.push_str("- [Repository]()\n  - [Linked files]()\n");
     for path in reached {
@@ -178,6 +180,7 @@ mod tests {
             ("examples/b/app.py", "```"),
             ("unlinked.rs", ""),
         ]));
+
         let text = |path: &str| match &files[Path::new(path)] {
             Content::Text(text) => text.as_str(),
             Content::CopyOf(_) => "a copy",

@@ -34,6 +34,7 @@ pub(super) fn boot() -> Result<()> {
         "etcd --data-dir=etcd --unsafe-no-fsync --listen-client-urls={ETCD} --advertise-client-urls={ETCD}"
     ))?;
     start_api_server()?;
+
     // With an election, they would end whenever the API server is stopped or starved.
     let alone = format!(
         "--kubeconfig={} --leader-elect=false --secure-port=0",
@@ -45,6 +46,7 @@ pub(super) fn boot() -> Result<()> {
          --service-account-private-key-file=tokens.key --flex-volume-plugin-dir=plugins"
     ))?;
     start_dns()?;
+
     // Tests run in this network, and reach Services through this proxy. It has to claim the name of a node.
     Node::ALL[0].start_proxy()?;
     create_volumes()?;
@@ -103,6 +105,7 @@ pub(super) fn start_api_server() -> Result<()> {
     env::set_current_dir(home::state())?;
     let running = process::recorded(API_SERVER_PID_FILE.as_ref(), API_SERVER);
     ensure!(running.is_none(), "the API server runs already");
+
     let pid = start_server(&format!(
         "{API_SERVER} --etcd-servers={ETCD} --advertise-address={CONTROL_PLANE}
          --tls-cert-file=server.crt --tls-private-key-file=server.key
@@ -163,6 +166,7 @@ fn create_volumes() -> Result<()> {
             },
         }));
     }
+
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": volumes });
     fs::write("disks.json", list.to_string())?;
     run("kubectl create --validate=false --filename=disks.json")

@@ -46,6 +46,7 @@ pub(super) fn prepare(installed: &[PathBuf]) -> Result<()> {
     for folder in [PathBuf::from(HOME), programs(), state()] {
         create_empty(&folder)?;
     }
+
     chown(state(), Some(FIRST_ID), Some(FIRST_ID))?;
     for source in installed {
         let target = programs().join(source.file_name().context("a program without a name")?);

@@ -41,6 +41,7 @@ pub(super) fn load(name: &str, program: &Path, entrypoint: &[&str]) -> Result<()
         "config": { "Entrypoint": entrypoint, "Env": ENVIRONMENT, "User": USER },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{digest}")] },
     });
+
     let tags = [format!("localhost/{name}")];
     let manifest = json!([{ "RepoTags": tags, "Config": "config.json", "Layers": ["layer.tar"] }]);
     fs::write(folder.join("config.json"), config.to_string())?;
@@ -66,6 +67,7 @@ fn write_files(root: &Path, program: &Path, command: &str) -> Result<()> {
     for applet in APPLETS {
         symlink("busybox", bin.join(applet))?;
     }
+
     // For a static program, ldd fails and lists nothing.
     let libraries = String::from_utf8(Command::new("ldd").arg(program).output()?.stdout)?;
     for word in libraries.split_whitespace() {

@@ -85,6 +85,7 @@ fn start() -> Result<()> {
     for node in Node::ALL {
         confinement::run_inside(&["start", &node.name()])?;
     }
+
     image::load(node::SANDBOX_IMAGE, &home::program("busybox"), &["sleep", "inf"])?;
     for node in Node::ALL {
         let ready = ["wait", "--for=condition=Ready", "node", &node.name()];

@@ -37,6 +37,7 @@ fn optimised() -> Result<PathBuf> {
     let profdata = tools::llvm_profdata()?;
     tools::debian(if shell::exists("nginx") { &[] } else { &["nginx"] })?;
     step("benchmarks", || shell::run(&mut bench::build()))?;
+
     let counts = shell::target()?.join("profile-counts");
     let counting = step("instrumented build", || build("profile-generate", &counts))?;
     recreate(&counts)?;

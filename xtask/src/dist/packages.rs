@@ -40,6 +40,7 @@ pub(super) fn write(binary: &Path, companion: Option<&Path>) -> Result<()> {
     } else {
         shell::say("    no companion: `cargo xtask components FOLDER` puts it beside the binary");
     }
+
     let name = format!("outrigger-{VERSION}-{ARCH}-linux");
     let mut tar =
         shell::command("tar", &["--create", "--gzip", "--owner=0", "--group=0", "--sort=name"]);
@@ -59,6 +60,7 @@ pub(super) fn write(binary: &Path, companion: Option<&Path>) -> Result<()> {
     } else {
         shell::say("    no Debian package: this machine has no dpkg-deb");
     }
+
     crate::clients::pack(binary, companion, &out)?;
     for file in fs::read_dir(&out)? {
         shell::say(&format!("    wrote {}", file?.path().display()));
@@ -71,6 +73,7 @@ fn lay_out(binary: &Path, prefix: &Path) -> Result<()> {
     for (shell, place) in COMPLETIONS {
         put(&prefix.join(place), ask(binary, &["completion", shell])?.as_bytes(), 0o644)?;
     }
+
     let page = prefix.join("share/man/man1/outrigger.1");
     put(&page, manual::page(binary)?.as_bytes(), 0o644)?;
     shell::run(shell::command("gzip", &["--best", "--no-name"]).arg(page))?;

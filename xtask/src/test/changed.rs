@@ -74,6 +74,7 @@ fn by_place(path: &Path, workspace: &Workspace, tree: &Tree) -> Option<Selection
         selection.checks.insert(Check::Dependencies);
         return Some(selection);
     }
+
     if is_in("examples") {
         // The companion's check also formats the Go files of the examples.
         Some(checks(&[Check::Examples, Check::Companion]))
@@ -118,6 +119,7 @@ fn of_client(path: &Path) -> Selection {
         // `outrigger new` has a copy of each library.
         selection.packages.insert(BINARY.to_owned());
     }
+
     if own == Some(Language::Python) {
         selection.checks.insert(Check::Examples);
         selection.suites.insert(suites::PAGE_SAMPLES.to_owned());
@@ -142,6 +144,7 @@ fn of_page(path: &Path, tree: &Tree) -> Selection {
     } else if is_one_of(&["docs/reference"]) {
         selection.checks.insert(Check::GeneratedPages);
     }
+
     if path.ends_with("openapi.json") {
         // The types of the console and of the clients are generated from it.
         selection.checks.insert(Check::ConsolePage);
@@ -158,6 +161,7 @@ fn of_code(path: &Path, workspace: &Workspace, tree: &Tree) -> Option<Selection>
             ..Selection::default()
         });
     }
+
     let package = workspace.owner(path)?;
     let mut selection = Selection::default();
     selection.packages.insert(package.name.clone());
@@ -168,6 +172,7 @@ fn of_code(path: &Path, workspace: &Workspace, tree: &Tree) -> Option<Selection>
         return Some(selection);
     }
     selection.packages.extend(workspace.tested_with(&package.name).into_iter().map(str::to_owned));
+
     let is_in_binary = workspace.built_on(&package.name).contains(BINARY);
     if is_in_binary {
         selection.add(subjects::about(&package.name));
@@ -197,6 +202,7 @@ fn readers<'a>(path: &Path, tree: &'a Tree) -> Vec<&'a Path> {
         endings.extend(path.file_name().map(|name| name.to_string_lossy().into_owned()));
         endings.push(last_names(folder));
     }
+
     let literals: Vec<String> = endings.iter().map(|ending| format!("{ending}\"")).collect();
     let names_it = |line: &str| literals.iter().any(|literal| line.contains(literal));
     let reads_it = |file: &Path, text: &str| {
@@ -208,6 +214,7 @@ fn readers<'a>(path: &Path, tree: &'a Tree) -> Vec<&'a Path> {
         let is_test = file.iter().any(|name| name == "tests" || name == "tests.rs");
         is_test || text.lines().any(|line| names_it(line) && includes(line))
     };
+
     // The tests of this module name many files, and read none.
     let sources =
         tree.texts().filter(|(file, _)| suites::is_rust(file) && !file.starts_with("xtask"));

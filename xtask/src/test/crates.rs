@@ -24,6 +24,7 @@ pub(super) fn run(selection: &Selection, workspace: &Workspace) -> Result<Tally>
     if selection.packages.is_empty() {
         return Ok(Tally::default());
     }
+
     let root = shell::root()?;
     let packages =
         workspace.packages.iter().filter(|package| selection.packages.contains(&package.name));
@@ -48,6 +49,7 @@ fn run_programs(programs: &[TestProgram]) -> Result<Tally> {
         }
         Ok(tally)
     };
+
     thread::scope(|scope| {
         let workers = [(); SIDE_BY_SIDE].map(|()| scope.spawn(work));
         let mut tally = at_low_priority(|| tally::run_as("doc tests", &mut checked::doc_tests()))?;

@@ -25,6 +25,7 @@ pub(super) fn run(selection: &Selection, programs: &[TestProgram], binary: &Path
             chosen.push((program, tests));
         }
     }
+
     let at_once = tests_at_once()?.div_ceil(chosen.len().max(1));
     let run_one = |program: &TestProgram, tests: &[String]| {
         let mut command = with_binary(program, binary)?;
@@ -36,6 +37,7 @@ pub(super) fn run(selection: &Selection, programs: &[TestProgram], binary: &Path
         let title = format!("tests/{}", program.name);
         Ok(counted(&title, || tally::run_as(&title, command.arg("--exact").args(tests))))
     };
+
     thread::scope(|scope| {
         let lanes = chosen.iter().map(|(program, tests)| scope.spawn(|| run_one(program, tests)));
         let mut tally = Tally::default();

@@ -30,6 +30,7 @@ pub(super) fn run() -> Result<Tally> {
     if !cfg!(target_os = "linux") || !shell::is_root() {
         return Ok(Tally::of_skipped("kubernetes", "the test cluster needs Linux and root"));
     }
+
     let (binary, programs) = release_and_tests()?;
     let program = programs.iter().find(|program| program.needs_pods());
     let program = program.context("no test program `kubernetes`")?;
@@ -47,6 +48,7 @@ fn deploy_and_test(program: &TestProgram, binary: &Path, released: &Path) -> Res
     cluster::load_image("outrigger:released", released)?;
     cluster::load_image("pod-app:test", &checked::program("pod-app")?)?;
     cluster::deploy(binary)?;
+
     let run = |arguments: &[&str]| {
         let mut command = program.with_options(cluster::command(&program.path)?);
         tally::run(command.args(arguments).env("OUTRIGGER_BIN", binary))

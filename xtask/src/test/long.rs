@@ -140,6 +140,7 @@ fn features() -> Result<Tally> {
             ["check", "--package", package, "--no-default-features", "--features", features];
         checked::without_warnings(&mut checked::linted("quick", &arguments))
     };
+
     // Of the connectors' features, only `postgres` changes the crates above them.
     check("outrigger", "")?;
     check("outrigger", "controller")?;
@@ -234,6 +235,7 @@ fn companion() -> Result<Tally> {
     shell::run(&mut components::go(Build::Optimised, &["test", "-vet=off", "-count=1", "./..."]))?;
     let (binary, programs) = release_and_tests()?;
     tools::systems::install()?;
+
     let mut sum = Tally::default();
     for (name, filter) in [("connectors", "companion_systems::"), ("it", "other_systems")] {
         let program = programs.iter().find(|program| program.name == name);

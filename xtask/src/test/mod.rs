@@ -88,6 +88,7 @@ fn check_changes(base: &str, workspace: &Workspace, tree: &Tree) -> Result<Tally
         shell::say(&format!("    {}", path.display()));
         selection.add(changed::affected_by(path, workspace, tree));
     }
+
     let tally = check(&selection, workspace, tree)?;
     let left_out = selection.left_out(workspace, tree);
     if !left_out.is_empty() {
@@ -134,6 +135,7 @@ fn prepare(selection: &Selection, tree: &Tree) -> Result<Tally> {
     if !tools.is_empty() {
         step("tools", || tools::install(&tools))?;
     }
+
     let mut tally = Tally::default();
     for check in &selection.checks {
         let title = check.title();

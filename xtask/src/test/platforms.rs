@@ -60,6 +60,7 @@ pub(super) fn arm() -> Result<Tally> {
         missing.push("libc6-dev-arm64-cross");
     }
     tools::debian(&missing)?;
+
     let mut build = cross_cargo("build", ARM)?;
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     shell::run(build.args(FIRST_BUILD))?;
@@ -68,6 +69,7 @@ pub(super) fn arm() -> Result<Tally> {
         let reason = "qemu needs a user namespace with binfmt_misc (Linux 6.7 or later)";
         return Ok(Tally::of_skipped("the demo on ARM", reason));
     }
+
     let binary = shell::target()?.join(ARM).join("quick/outrigger");
     let mut demo = shell::command("unshare", &namespace);
     shell::run(demo.arg(binary).args(ARM_DEMO).env("QEMU_LD_PREFIX", "/usr/aarch64-linux-gnu"))?;

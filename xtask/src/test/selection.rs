@@ -141,6 +141,7 @@ impl Selection {
             }
             groups.push((format!("in tests/{program}"), modules));
         }
+
         let checks = Check::all().filter(|check| !self.checks.contains(check));
         groups.push(("the steps".to_owned(), checks.map(Check::title).collect()));
         groups.retain(|(_, names)| !names.is_empty());

@@ -187,6 +187,7 @@ pub(super) fn about(package: &str) -> Selection {
             ..Selection::default()
         };
     };
+
     let mut selection = Selection::default();
     for (program, suites) in [("it", subject.it), ("connectors", subject.connectors)] {
         selection.suites.extend(suites.split_whitespace().map(|suite| match suite {
@@ -194,6 +195,7 @@ pub(super) fn about(package: &str) -> Selection {
             _ => format!("{program}::{suite}"),
         }));
     }
+
     let pages = subject.pages.split_whitespace();
     selection.pages.extend(pages.map(|page| format!("docs/{page}.md").into()));
     selection.checks.extend(subject.checks);

@@ -9,6 +9,7 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     if !source.is_rust() || is_generated(&source.path) || source.path.starts_with(RELEASED) {
         return Vec::new();
     }
+
     let tokens = Tokens::of(&source.text);
     let mut findings = Vec::new();
     for at in 0..tokens.len() {

@@ -39,6 +39,7 @@ pub(super) fn check(sources: &[Source]) -> Result<Vec<String>> {
             findings.push(format!("ARCHITECTURE.md: crate `{member}` is missing from the table"));
         }
     }
+
     for name in table.keys() {
         if !members.contains(name) {
             findings
@@ -98,12 +99,14 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
     if OUTSIDE.contains(&to.as_str()) {
         return Some(format!("crate `{from}` uses `{to}`, which only checks the house"));
     }
+
     let from_layer = table.get(from)?;
     let to_layer = table.get(to)?;
     if to_layer == DEVELOPMENT_LAYER {
         return (!development && from_layer != DEVELOPMENT_LAYER)
             .then(|| format!("crate `{from}` uses `{to}` outside its tests"));
     }
+
     let tests_engines = from.starts_with("engine-") || from_layer == DEVELOPMENT_LAYER;
     if *development && tests_engines && to.starts_with("engine-") {
         // An engine that wraps others is tested with a real one, and the simulator runs whole nodes.
@@ -115,6 +118,7 @@ fn judge(edge: &Edge, table: &BTreeMap<String, String>) -> Option<String> {
             ENGINE_USERS.join(", ")
         ));
     }
+
     let down = from_layer == DEVELOPMENT_LAYER || number(to_layer) < number(from_layer);
     (!down).then(|| {
         format!(
@@ -140,6 +144,7 @@ mod tests {
              | 3 | `state` | s |\n| 3 | `events` | e |\n| 5 | `outrigger` | b |\n| dev | `sim` | w |\n",
         );
         assert_eq!(table.len(), 7);
+
         let verdict = |from: &str, to: &str, development: bool| {
             let edge = Edge { from: from.to_owned(), to: to.to_owned(), development };
             judge(&edge, &table).is_none()

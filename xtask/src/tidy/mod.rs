@@ -53,6 +53,7 @@ pub(crate) fn run() -> Result<()> {
         findings.extend(bindings::check(source));
         findings.extend(obscure::check(source));
     }
+
     for line in text::size_report(&sources) {
         shell::say(&line);
     }

@@ -11,6 +11,7 @@ pub(super) fn forgotten(sources: &[Source]) -> Vec<String> {
         if is_root(&source.path, &manifests) || is_generated(&source.path) {
             continue;
         }
+
         let (name, above, parents) = declared_by(&source.path);
         // Every crate root may have modules beside it.
         let is_parent = |candidate: &Path| {
@@ -37,6 +38,7 @@ fn is_root(path: &Path, manifests: &[&Source]) -> bool {
     if name == "lib.rs" || name == "main.rs" || name == "build.rs" {
         return true;
     }
+
     let folder = path.parent().and_then(Path::file_name).unwrap_or_default();
     let package = path.parent().and_then(Path::parent).map(|package| package.join("Cargo.toml"));
     let of_package = manifests.iter().any(|manifest| Some(&manifest.path) == package.as_ref());
@@ -90,6 +92,7 @@ mod tests {
             source("a/tests/crash.rs", ""),
             source("a/Cargo.toml", ""),
         ];
+
         let findings = forgotten(&tree);
         assert_eq!(findings.len(), 1, "{findings:?}");
         assert!(findings[0].contains("commented"));

@@ -32,6 +32,7 @@ fn broken_links(tree: &Tree) -> Vec<String> {
             } else {
                 continue;
             };
+
             let line = text[..link.address.start].lines().count();
             let address = &text[link.address];
             findings.push(format!(

@@ -65,6 +65,7 @@ pub(super) fn blobs(paths: &[PathBuf]) -> Vec<String> {
             && !is_generated(path)
             && path.metadata().is_ok_and(|metadata| metadata.len() > BLOB_BYTES_MAX)
     };
+
     let finding = |path: &PathBuf| {
         format!(
             "{}: larger than {} KiB; history keeps it for ever",
@@ -82,6 +83,7 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     if !foreign_layout && let Some(name) = vague_name(&source.path) {
         find(format!("`{name}` is too vague a name; say what is in it"));
     }
+
     let foreign_allowed = is_at_the_wire(&source.path)
         || FOREIGN_WORD_HOMES
             .iter()
@@ -89,6 +91,7 @@ pub(super) fn check(source: &Source) -> Vec<String> {
     if !foreign_allowed && source.text.to_ascii_lowercase().contains(FOREIGN_WORD) {
         find("names the foreign API; pass the word in from the crates at the wire".to_owned());
     }
+
     if source.is_rust() && !is_generated(&source.path) {
         rust_file(source, &mut find);
         if let Some(word) = system_word(source) {
@@ -126,10 +129,12 @@ fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
     if !source.text.starts_with("//!") {
         find("does not open with a `//!` head that says what it is for".to_owned());
     }
+
     let lines: Vec<&str> = source.text.lines().collect();
     if lines.len() > LINES_MAX {
         find(format!("{} lines; split it by operation or by lifecycle", lines.len()));
     }
+
     for (number, line) in lines.iter().enumerate() {
         let mut at = |what: &str| find(format!("line {}: {what}", number + 1));
         if !line.is_ascii() {
@@ -139,6 +144,7 @@ fn rust_file(source: &Source, find: &mut impl FnMut(String)) {
         if code.starts_with("pub use") && code.trim_end_matches(';').ends_with("::*") {
             at("a re-export of everything; a name has one home");
         }
+
         let undated = |rest: &str| !is_dated(rest);
         if after_comment_marker(code, UNFINISHED).is_some_and(undated) {
             at("unfinished work needs a date and a name: (yyyy-mm-dd, who)");
@@ -187,6 +193,7 @@ fn is_statement(lines: &[&str], number: usize) -> bool {
     if !previous.is_some_and(|line| line.ends_with([';', '{', '}'])) {
         return false;
     }
+
     let mut depth = 0_i32;
     for line in &lines[number..] {
         for (at, character) in line.char_indices() {
@@ -241,6 +248,7 @@ mod tests {
         assert_eq!(findings("crates/a/src/b.rs", "//! Head \u{2192}.\n"), 1);
         assert_eq!(findings("crates/a/src/b.rs", concat!("//! Da", "pr.\n")), 1);
         assert_eq!(findings("docs/a.md", concat!("Da", "pr\n")), 0);
+
         let linux = "//! Head.\nconst A: &str = \"/proc/self\";\n";
         assert_eq!(findings("crates/a/src/b.rs", linux), 1);
         assert_eq!(findings("crates/platform/src/b.rs", linux), 0);

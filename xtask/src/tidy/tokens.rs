@@ -29,6 +29,7 @@ impl<'a> Tokens<'a> {
                 at += 1;
                 continue;
             }
+
             let (kind, length) = piece(&source[at..]);
             let text = &source[at..at + length];
             if kind != Kind::Comment {
@@ -42,11 +43,13 @@ impl<'a> Tokens<'a> {
                     }
                     _ => {}
                 }
+
                 let is_word = kind == Kind::Word;
                 let name =
                     if is_word && length > 2 && bytes[at + 1] == b'#' { &text[2..] } else { text };
                 tokens.push(Token { text: name, line, is_word, next });
             }
+
             if matches!(kind, Kind::Comment | Kind::Literal) {
                 line += text.matches('\n').count();
             }
@@ -132,6 +135,7 @@ fn word_or_raw_string(rest: &str) -> (Kind, usize) {
     if length > 2 || !matches!(&rest[..length], "r" | "br" | "cr") {
         return (Kind::Word, length);
     }
+
     let after_hashes = rest[length..].trim_start_matches('#');
     let hashes = rest.len() - length - after_hashes.len();
     let Some(content) = after_hashes.strip_prefix('"') else {

@@ -51,6 +51,7 @@ fn artefacts(tree: &Tree, version: &str) -> Vec<String> {
         if !is_searched || path == Path::new(UPGRADES_PAGE) {
             continue;
         }
+
         for (index, line) in text.lines().enumerate() {
             let after_names = ARTEFACTS.iter().flat_map(|name| line.split(name).skip(1));
             for found in after_names.filter_map(leading_version) {

@@ -41,6 +41,7 @@ pub(crate) fn install() -> Result<Vec<PathBuf>> {
     ]))?;
     fs::create_dir_all(TOOLS)?;
     control_plane_and_helm()?;
+
     let node = format!("kubernetes-node={KUBERNETES}");
     let client = format!("kubernetes-client={KUBERNETES}");
     conda("kubernetes-node", &[&node, &client, "coredns=1.8.4"])?;
@@ -58,6 +59,7 @@ fn gateway_api() -> Result<()> {
     if installed(TOOL, GATEWAY_API) {
         return Ok(());
     }
+
     let module =
         shell::output(&mut shell::command("go", &["mod", "download", "-json", GATEWAY_API]))?;
     let module: Value = serde_json::from_str(&module)?;
@@ -78,6 +80,7 @@ fn container_runtime() -> Result<()> {
     if installed(TOOL, &pins) {
         return Ok(());
     }
+
     let home = Path::new(TOOLS).join(TOOL);
     let downloads = home.join("downloads");
     fs::create_dir_all(&downloads)?;

@@ -25,9 +25,11 @@ pub(super) fn install(tool: &str, artifacts: &[[&str; 3]]) -> Result<()> {
     if installed(tool, &project) {
         return Ok(());
     }
+
     let home = format!("{TOOLS}/{tool}");
     fs::create_dir_all(&home)?;
     fs::write(format!("{home}/pom.xml"), &project)?;
+
     let arguments = [
         "--quiet",
         "--batch-mode",
@@ -35,6 +37,7 @@ pub(super) fn install(tool: &str, artifacts: &[[&str; 3]]) -> Result<()> {
         "-DincludeScope=runtime",
         "-DoutputDirectory=lib",
     ];
+
     let mut maven = shell::command("mvn", &arguments);
     // Java's optimising compiler would take more time than the download.
     maven.env("JDK_JAVA_OPTIONS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC");
@@ -48,6 +51,7 @@ pub(super) fn install_jar(tool: &str, artifact: &str) -> Result<()> {
     if installed(tool, artifact) {
         return Ok(());
     }
+
     let home = format!("{TOOLS}/{tool}");
     // Maven would keep the jar of another version, since it has the same name.
     if fs::exists(&home)? {

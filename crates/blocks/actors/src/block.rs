@@ -132,6 +132,7 @@ impl Diagnostics for ActorsBlock {
             count: i32::try_from(report.active).unwrap_or(i32::MAX),
         };
         metadata.active_actors_count.extend(service.reports(0).into_iter().map(count));
+
         let is_running = service.is_running();
         metadata.actor_runtime = Some(pb::ActorRuntime {
             runtime_status: if is_running {

@@ -166,6 +166,7 @@ async fn state(
     let client = client_args.runtime.client(context)?;
     let mut entries = Vec::new();
     let mut after = None;
+
     if let Some(key) = key {
         let Some(value) =
             GetActorState::call(&client, [actor_type, id, &key]).send("actor state").await?
@@ -176,6 +177,7 @@ async fn state(
         output::raw(&value);
         return Ok(ExitCode::SUCCESS);
     }
+
     loop {
         let page = ListActorState::call(&client, [actor_type, id])
             .query(&StateSelection { after: after.into() })

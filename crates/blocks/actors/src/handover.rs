@@ -52,6 +52,7 @@ impl ActorType {
                 .rows()
                 .await
         };
+
         let reading = slot.draining.run_until_cancelled(Box::pin(async {
             let mut rows = until_done(self.world(), &self.stored, read).await;
             let marker =
@@ -65,6 +66,7 @@ impl ActorType {
         else {
             return;
         };
+
         // The turns of this process still hold their actors' locks.
         rows.retain(|row| {
             row.value.member != self.shared.member && !Bug::IgnoreActorClaims.is_planted()
@@ -74,6 +76,7 @@ impl ActorType {
             .map(|row| (row.key.2.clone(), (row.value.clone(), CancellationToken::new())))
             .collect();
         hosting.is_placed.store(true, Relaxed);
+
         let tenure = Arc::new(Tenure {
             slot: slot.clone(),
             hosting,
@@ -82,6 +85,7 @@ impl ActorType {
             claims: RwLock::default(),
             paused_timers: Mutex::default(),
         });
+
         if has_own_marker {
             // Before requests find the tenure, so that none removes a timer that is yet to resume.
             self.resume_timers(&tenure);
@@ -97,6 +101,7 @@ impl ActorType {
             this.retire_all(&retiring).await;
             drop(done);
         });
+
         let serving = async {
             tokio::join!(biased; join_all(rows.iter().map(|row| self.await_claim(&tenure, row))), self.fire_reminders(&tenure))
         };
@@ -155,11 +160,13 @@ impl ActorType {
                 Some((Arc::clone(id), turn.chain.clone()))
             })
         };
+
         let lasts =
             settings.drain.into_iter().chain((!app.is_healthy()).then_some(UNHEALTHY_FOR)).min();
         if running().is_empty() || lasts.is_some_and(|lasts| lasts <= HANDOVER_WAIT) {
             return;
         }
+
         let session = self.slots.open_session().await;
         let mut claims = tenure.claims.write().await;
         let turns = running();
@@ -181,6 +188,7 @@ impl ActorType {
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(is_owned)
         };
+
         let commit = || self.shared.space.transact(self.shared.deadline(), body);
         let (true, committed) = until_done(self.world(), &self.stored, || async {
             commit().await.map_err(TransactError::into_error)
@@ -189,6 +197,7 @@ impl ActorType {
         else {
             return;
         };
+
         let made: Vec<_> =
             turns.iter().map(|(id, _)| (Arc::clone(id), CLAIMS.key(&key(id)))).collect();
         claims.extend(
@@ -196,6 +205,7 @@ impl ActorType {
                 (Arc::clone(id), Ownership::Claim(key.clone(), committed.revision))
             }),
         );
+
         let this = Arc::clone(self);
         let tenure = Arc::clone(tenure);
         self.shared.spawn("claims of actors", async move {
@@ -222,6 +232,7 @@ impl ActorType {
                 changes.changed().await;
             }
         };
+
         let expired = async {
             match row.value.until_ms {
                 Some(until) => {
@@ -231,6 +242,7 @@ impl ActorType {
                 None => pending().await,
             }
         };
+
         tokio::select! {
             biased;
             () = released => {}
@@ -251,6 +263,7 @@ impl ActorType {
             }
             Ok::<_, TransactError<StoreFault>>(())
         };
+
         let commit = || async {
             self.shared
                 .space

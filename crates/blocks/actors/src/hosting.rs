@@ -57,6 +57,7 @@ impl Actors {
         let shared = &self.shared;
         let instance = format!("{} {instance}", self.shared.app);
         shared.app_generation.fetch_add(1, Relaxed);
+
         let hosting = |(name, settings): (String, TypeSettings)| {
             let of = Arc::clone(
                 self.types
@@ -67,6 +68,7 @@ impl Actors {
             if let Some(standby) = &self.standby {
                 of.slots.follow_standby(standby.clone());
             }
+
             let app = Arc::clone(&app);
             let instance = instance.clone();
             let stop = stop.clone();
@@ -85,6 +87,7 @@ impl Actors {
         };
         let hostings: Vec<_> = types.into_iter().map(hosting).collect();
         self.hostings.lock().clone_from(&hostings);
+
         let is_new = self.is_app_new.load(Relaxed);
         let prepare = || async {
             self.note_instance(&instance).await?;
@@ -93,6 +96,7 @@ impl Actors {
             }
             Ok::<_, StoreFault>(())
         };
+
         let preparing = async {
             first.await;
             until_done(shared.world(), "actors", prepare).await;
@@ -105,6 +109,7 @@ impl Actors {
                     until_done(shared.world(), "actors", || self.note_instance(&instance)).await;
                 }
             };
+
             let members: Vec<_> =
                 hostings.iter().map(|(of, hosting)| of.be_member(hosting)).collect();
             tokio::select! {
@@ -134,12 +139,14 @@ impl Actors {
             };
             (0..SLOTS).any(|slot| !of.select(slot, open).is_empty())
         };
+
         let ending = async {
             while hosted.values().any(has_turn) {
                 world.sleep(Duration::from_millis(50)).await;
             }
             ended.cancel();
         };
+
         let hosting = async {
             if ended.run_until_cancelled(self.missed.notified()).await.is_some() {
                 self.shared.is_finishing.store(true, Relaxed);
@@ -174,6 +181,7 @@ impl Actors {
         gone.retain(|row| {
             Wall(row.value.at_ms).plus(ACTIVATIONS_KEPT) < now && row.key.0 != instance
         });
+
         let body = async |tx: Tx| {
             for row in gone.iter().take(100) {
                 if tx
@@ -185,6 +193,7 @@ impl Actors {
                     tx.delete(&INSTANCES, &row.key);
                 }
             }
+
             tx.put(&INSTANCES, &(instance.to_owned(),), &Seen { at_ms: now.0 }, None);
             tx.making_room();
             Ok(())
@@ -212,6 +221,7 @@ impl ActorType {
             });
         }
         space.write_making_room(writes).await?;
+
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let now = self.world().mono();
         let mut rows = Scan::new(&*snapshot, &ACTIVATIONS, range);
@@ -236,6 +246,7 @@ impl ActorType {
             else {
                 return;
             };
+
             let leave = stop.child_token();
             let handovers = TaskTracker::new();
             let left = async {
@@ -250,6 +261,7 @@ impl ActorType {
                 .await
                 .unwrap_or_default();
             };
+
             let own = |slot: Slot| {
                 let this = Arc::clone(self);
                 let hosting = Arc::clone(hosting);
@@ -286,6 +298,7 @@ impl ActorType {
                         .then(|| (Arc::clone(id), Arc::clone(&tenure)))
                 }));
             }
+
             let deactivate = |(id, tenure): (Arc<str>, _)| async move {
                 let visit = self.visit(&id);
                 if visit.with(|actor| actor.busy().visitors == 1 && actor.used_at.plus(idle) <= now)
@@ -307,6 +320,7 @@ impl ActorType {
                         }
                         drop(ends);
                     });
+
                     // A slow hook does not hold up the others.
                     let timeout = Deadline::after(world, Duration::from_secs(1));
                     within(world, timeout, done.cancelled()).await.unwrap_or_default();

@@ -47,6 +47,7 @@ pub(crate) fn asked(
     if matches!(request, Request::Method(_)) || cause == Some(Cause::Moved) {
         return;
     }
+
     let families: &Families = metrics.families();
     let app = metrics.labels();
     let actor_type = &Arc::<str>::from(actor_type);
@@ -65,6 +66,7 @@ pub(crate) fn asked(
             families.not_deactivated.of(app, [actor_type.into(), "invoke".into()]).add(1)
         }
     }
+
     if matches!(request, Request::Deactivate { is_moving: true }) {
         families.rebalanced.of(app, [actor_type.into()]).add(1);
     }

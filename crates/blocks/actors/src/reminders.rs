@@ -177,6 +177,7 @@ impl Actors {
         {
             range = range.after(&key);
         }
+
         let snapshot = self.shared.space.snapshot(Level::Linearizable).await?;
         let mut scan = Scan::new(&*snapshot, &REMINDERS, range).limit(PAGE);
         let rows = scan.rows().await?.into_iter();
@@ -199,12 +200,14 @@ impl ActorType {
         if self.shared.is_finishing.load(Relaxed) {
             return pending().await;
         }
+
         let mut timers = Timers::new(
             &self.shared.space,
             &DUE,
             &(self.stored.clone(), tenure.slot.number),
             TimeUnit::Millis,
         );
+
         let busy = Arc::new(BusyActors::default());
         let is_busy = |key: &DueKey| busy.ids.lock().contains(&key.3);
         loop {
@@ -217,10 +220,12 @@ impl ActorType {
                     rows = timers.due(DUE_AT_ONCE, is_busy) => due = rows,
                 }
             }
+
             for key in due.into_iter().map(|row| row.key) {
                 if !busy.ids.lock().insert(key.3.clone()) {
                     continue;
                 }
+
                 let place = Arc::clone(&tenure.hosting.firing).acquire_owned().await;
                 let this = Arc::clone(self);
                 let tenure = Arc::clone(tenure);
@@ -236,6 +241,7 @@ impl ActorType {
                     {
                         this.world().sleep(RETRY_DELAY).await;
                     }
+
                     drop(place);
                     busy.ids.lock().remove(&key.3);
                     busy.released.notify_one();
@@ -265,6 +271,7 @@ impl ActorType {
         } else {
             Some(turn.run(Request::Reminder(&key.2, &job)).await)
         };
+
         let now = self.world().wall();
         let (next, failure) = match result {
             Some(Err(error)) if matches!(error.cause(), Cause::Moved | Cause::Full) => {
@@ -279,6 +286,7 @@ impl ActorType {
             }
             _ => (None, None),
         };
+
         if let Some(LastCall { failed_in_a_row: failures, failure: error, .. }) = failure
             .as_ref()
             .filter(|failure| failure.failed_in_a_row.is_power_of_two() || next.is_none())
@@ -293,6 +301,7 @@ impl ActorType {
                 "a reminder of an actor has failed"
             );
         }
+
         let record = async |tx: Tx| {
             // The actor may have replaced it during the turn.
             if tx.get_raw(&REMINDERS.key(key)).await?.is_some_and(|row| row.revision == revision) {

@@ -107,6 +107,7 @@ impl Actors {
                 } else {
                     Box::pin(self.send_to_owner(message, last_failure, &mut wait)).await
                 };
+
             let result = match result {
                 Err(error) if error.cause() == Cause::Claimed => {
                     Box::pin(self.send(&error.text, message)).await
@@ -118,11 +119,13 @@ impl Actors {
                 Err(error) if matches!(error.cause(), Cause::Moved | Cause::Claimed) => error,
                 result => return result,
             };
+
             // A message that has waited in a queue for long starts over.
             let now = world.mono();
             if now.since(began) >= FIRST_HOST_TIMEOUT && error == ActorError::moved() {
                 first_failure = None;
             }
+
             let first = *first_failure.get_or_insert(now);
             if now.since(first) >= wait {
                 return Err(Cause::Moved.because(format!(
@@ -160,6 +163,7 @@ impl Actors {
                 "no running app of this namespace hosts the type; see outrigger actor list",
             ));
         };
+
         // A host that has vanished closes no connection. One that has only left the group still finishes its turns.
         let vanished = async {
             let is_gone = |owners: Arc<Owners>| {
@@ -210,6 +214,7 @@ impl Actors {
         } else if world.mono().since(asked) > FIRST_HOST_TIMEOUT {
             return Err(StoreFault::Elapsed);
         }
+
         let at = world.mono();
         let status = placement.slots.status().await?;
         let by_slot = status

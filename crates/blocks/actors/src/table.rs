@@ -189,6 +189,7 @@ impl ActorType {
                 report.waiting += waiting;
                 report.timers += timers;
                 report.active += u32::from(actor.tenure.is_some());
+
                 let described = |turn: &str, since| Activation {
                     id: (**id).to_owned(),
                     turn: turn.to_owned(),
@@ -207,6 +208,7 @@ impl ActorType {
                 }
             }
         }
+
         report.actors.sort_by_key(|actor| std::cmp::Reverse(actor.for_ms));
         report.actors.extend(idle);
         report.actors.truncate(limit);

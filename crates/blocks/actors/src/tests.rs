@@ -210,6 +210,7 @@ async fn a_turn_outlasts_its_caller_by_ten_minutes() {
             .await
             .is_err()
     );
+
     shop.pass(500).await;
     assert_eq!((shop.ask("0").await, shop.write(Ok(())).await), (Err(Cause::Blocked), Ok(Ok(()))));
     assert_eq!(
@@ -247,6 +248,7 @@ async fn an_idle_actor_loses_its_timers_and_is_called_first_if_the_app_may_have_
     shop.actors.set_timer(CART, timer).await.unwrap();
     shop.pass(29).await;
     assert_eq!(shop.seen(), "30 tick");
+
     shop.pass(200).await;
     assert_eq!((&*shop.seen(), shop.write(Ok(())).await), ("deactivate", Err(Cause::NotActive)));
     shop.ask("0").await.unwrap();
@@ -276,6 +278,7 @@ async fn the_last_host_serves_the_calls_of_its_last_turns() {
         shop.actors.finish_turns((Arc::clone(&shop) as _, "here"), types).await;
     };
     assert_eq!(tokio::join!(biased; shop.ask("nest"), stopping).0, Ok(()));
+
     let world = shop.actors.shared.world();
     let late = within(world, Deadline::after(world, 2 * SECOND), Box::pin(shop.ask("0"))).await;
     assert_eq!(late, Ok(Err(Cause::Moved)));
@@ -305,6 +308,7 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
         let stop = first.host(TypeSettings { drain, ..TypeSettings::default() });
         let second = Shop::new(Some(&first.actors.shared.space));
         first.ask("0").await.unwrap();
+
         let world = first.actors.shared.world();
         let start = first.actors.shared.world().mono();
         let moving = async {
@@ -313,6 +317,7 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
             second.actors.call(CART, Call { patience_ms: 999_000, ..call("0") }).await.unwrap();
             world.mono().since(start).as_secs()
         };
+
         let writing = async {
             first.pass(50).await;
             let owned = async |it: crate::Ownership| {
@@ -328,6 +333,7 @@ async fn a_turn_keeps_its_actor_for_the_drain_time() {
                     .then_some(())
                     .ok_or(())
             };
+
             let timer = first.actors.set_timer(CART, Timer::default());
             let timer = within(world, Deadline::after(world, SECOND), Box::pin(timer)).await;
             [
@@ -361,6 +367,7 @@ async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_name
         (&*shop.seen(), &*found().await),
         ("cancel fail fail fail fail", "reminder-failing")
     );
+
     shop.remind("fail", None).await;
     assert_eq!(
         shop.actors.set_reminder(CART, "fail", Some(&shop.job(None)), false).await,
@@ -369,6 +376,7 @@ async fn reminders_are_retried_cancelled_and_renewed_and_their_failures_are_name
     shop.remind("renew", None).await;
     shop.pass(35).await;
     assert_eq!((shop.seen().matches("renew").count(), &*found().await), (3, "reminder-failed"));
+
     shop.actors.set_reminder(CART, "fail", None, true).await.unwrap();
     stop.cancel();
     shop.pass(100).await;
@@ -517,6 +525,7 @@ async fn a_timer_that_the_last_turn_of_a_stopping_app_removes_does_not_resume() 
     let stay = shop.host(TypeSettings::default());
     let timer = |job| Timer { name: "tick".to_owned(), job, ..Timer::default() };
     shop.actors.set_timer(CART, timer(Some(shop.job(None)))).await.unwrap();
+
     let stopping = async {
         shop.pass(1).await;
         stay.cancel();
@@ -525,6 +534,7 @@ async fn a_timer_that_the_last_turn_of_a_stopping_app_removes_does_not_resume() 
         let removal = Box::pin(shop.actors.set_timer(CART, timer(None)));
         drop(within(world, Deadline::after(world, SECOND), removal).await);
     };
+
     let (turn, ()) = tokio::join!(Box::pin(shop.ask("6")), Box::pin(stopping));
     turn.unwrap();
     shop.host(TypeSettings::default());

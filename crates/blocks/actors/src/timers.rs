@@ -69,6 +69,7 @@ impl ActorType {
             actor.used_at = now;
             Ok(())
         })?;
+
         let this = Arc::clone(self);
         let id = Arc::clone(&visit.id);
         self.shared.spawn("actor timer", async move {
@@ -116,6 +117,7 @@ impl ActorType {
         if job.has_expired(started.0) {
             return None;
         }
+
         let result = match turn.run(Request::Timer(timer)).await {
             Ok(reply) if reply.cancels => return None,
             Ok(_) => Ok(()),
@@ -141,6 +143,7 @@ impl ActorType {
         if !has_timers || !tenure.awaits_restart() {
             return;
         }
+
         let key = &(self.stored.clone(), slot, MARKER_ID.to_owned());
         let marker =
             &Claim { member: self.shared.member.clone(), until_ms: Some(0), ..Claim::default() };

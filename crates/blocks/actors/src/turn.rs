@@ -90,6 +90,7 @@ impl ActorType {
                 visit.enter(tenure, (what, &call.chain), wait).await?
             }
         };
+
         let call = call.clone();
         let mut running = RunningTurn { shared: &self.shared, work: None };
         let result = running
@@ -113,6 +114,7 @@ impl Drop for RunningTurn<'_> {
         if Bug::TurnEndsWithCaller.is_planted() || std::thread::panicking() {
             return;
         }
+
         let shared = Arc::clone(self.shared);
         self.shared.spawn("actor turn", async move {
             if within(shared.world(), Deadline::after(shared.world(), ABANDONED_FOR), turn)
@@ -170,6 +172,7 @@ impl Visit {
                 Box::pin(self.wait(&tenure, lock, wait)).await?
             }
         };
+
         let is_reentrant = tenure.hosting.settings.depth_max.is_some();
         let chain = if is_reentrant && chain.is_empty() {
             outrigger_server::fresh_id(world)
@@ -178,12 +181,14 @@ impl Visit {
         };
         let since = world.mono();
         let open_to = if is_reentrant { chain.clone() } else { String::new() };
+
         // Under the lock of the table, so that a handover sees every turn that has begun.
         self.with(|actor| {
             let is_late = tenure.closed.is_cancelled();
             if is_late && wait != Wait::Always {
                 return Err(ActorError::moved());
             }
+
             actor.busy().turn = Some(OpenTurn {
                 what,
                 since,
@@ -207,6 +212,7 @@ impl Visit {
         if wait == Wait::Always {
             return Ok(lock.lock_owned().await);
         }
+
         let waiting = self.with(|actor| {
             actor.busy().waiting += 1;
             actor.busy().waiting
@@ -225,12 +231,14 @@ impl Visit {
                 Cause::Full.because(format!("{WAITING_MAX} calls wait for the actor already"))
             );
         }
+
         let world = self.of.world();
         let mut since = world.mono();
         loop {
             if let Ok(lock) = within(world, Deadline(since.plus(timeout)), &mut free).await {
                 return lock.ok_or_else(ActorError::moved);
             }
+
             let what =
                 match self.with(|actor| actor.turn().map(|turn| (turn.what.clone(), turn.since))) {
                     Some((what, began)) if began <= since => what,
@@ -274,6 +282,7 @@ impl Turn {
                 Cause::Moved.because(format!("the actor could not be deactivated: {error}"))
             })?;
         }
+
         self.visit.with(|actor| {
             actor.is_known = true;
             actor.is_stale = false;
@@ -322,6 +331,7 @@ impl Turn {
             actor.is_stale = true;
             actor.begin_activation(&self.tenure);
         });
+
         let call = Call { method: NO_METHOD.to_owned(), ..Call::default() };
         // Some apps close the connection for such a method. Once may be a restart.
         for _ in 0..2 {
@@ -343,6 +353,7 @@ impl Turn {
         if result.is_ok() {
             result = self.ask_for_reset(Request::Deactivate { is_moving }).await;
         }
+
         self.visit.with(|actor| {
             actor.confirmed = 0;
             if let Some(rare) = &mut actor.rare {
@@ -368,6 +379,7 @@ impl Turn {
         let app_generation = &self.shared().app_generation;
         let before = app_generation.load(Relaxed);
         self.is_unanswered.store(true, Relaxed);
+
         let result = self.tenure.hosting.app.call((&of.name, id), request, &self.chain).await;
         let cause = result.as_ref().err().map(ActorError::cause);
         self.is_unanswered.store(cause == Some(Cause::Unanswered), Relaxed);
@@ -376,6 +388,7 @@ impl Turn {
             Some(Cause::Moved | Cause::Unanswered) => drop(app_generation.fetch_add(1, Relaxed)),
             Some(_) => {}
         }
+
         if cause == Some(Cause::Moved) {
             self.tenure.hosting.stop.cancel();
         }
@@ -399,6 +412,7 @@ impl Turn {
             }
             Ok(())
         };
+
         self.shared()
             .space
             .transact(self.shared().deadline(), body)

@@ -85,16 +85,19 @@ impl Actors {
                     .and_then(|rare| rare.cut_off_at)
                     .is_some_and(|at| now.since(at) < ABANDONED_FOR)
         });
+
         let mut guard = WriteGuard { visit: Some(visit), uncertain: None, arrives_within };
         if is_orphan {
             return Err(Cause::NotActive.because("the actor has no turn: the one that saves was cut off, or its runtime has restarted"));
         }
+
         let lock = lock.lock_owned().await;
         let (ownership, _stays) = tenure.ownership(id).await;
         if !guard.visit.as_ref().is_some_and(|visit| visit.with(|actor| actor.is_of(&tenure))) {
             return Err(missing());
         }
         guard.uncertain = Some(lock);
+
         let result = commit(ownership).await;
         match &result {
             Ok(()) => guard.visit = None,

@@ -100,6 +100,7 @@ impl Archive {
             None if !self.has_backups()? => {}
             _ => return Err(io::Error::other(Refusal::Foreign)),
         }
+
         // It is written each time, so that a rule of the bucket for old objects does not delete it.
         self.location
             .client
@@ -143,6 +144,7 @@ impl Archive {
             .wait(self.location.objects.list_with_delimiter(None))?
             .common_prefixes;
         folders.sort();
+
         let generation = |name: &str| {
             let [revision, began, _] = Vec::from_iter(name.split('-'))[..] else { return None };
             let is_ours = format!("{:020}", revision.parse::<u64>().ok()?) == revision;

@@ -129,6 +129,7 @@ impl Status {
             "" => return None,
             failure => failure,
         };
+
         let problem = ListedProblem::new(
             Severity::Error,
             "backup-failing",
@@ -155,6 +156,7 @@ async fn after_restore(
         }
     }
     counts.retain(|(app, _), _| apps.contains(app));
+
     let waiting = counts.into_iter().map(|((app, kind), count)| {
         let more = if count >= COUNTED_MAX { " or more" } else { "" };
         let what =
@@ -163,6 +165,7 @@ async fn after_restore(
             .cause("it may have ended after the backup, which the store cannot know")
             .next("outrigger restored list")
     });
+
     let held = restore.is_held.then(|| {
         ListedProblem::new(
             Severity::Warning,

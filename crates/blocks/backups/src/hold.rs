@@ -36,6 +36,7 @@ async fn follow(space: Space, marker: Option<PathBuf>, started: CancellationToke
             space.world().sleep(RETRY_DELAY).await;
             continue;
         };
+
         let before = space.hold();
         let hold = if restore.is_some_and(|restore| restore.is_held) {
             Hold::Held
@@ -48,6 +49,7 @@ async fn follow(space: Space, marker: Option<PathBuf>, started: CancellationToke
         {
             tracing::warn!("{} cannot be updated: {error}", marker.display());
         }
+
         if hold == Hold::Held {
             if before != Hold::Held && started.is_cancelled() {
                 return;

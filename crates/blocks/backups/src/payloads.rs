@@ -101,12 +101,14 @@ pub fn copy(client: &Client, wanted: &Payloads, backup: &dyn Disk) -> io::Result
     let before = list(backup)?;
     let mut listed = before.clone();
     listed.retain(|_, checksum| checksum != MISSING);
+
     let mut sources = BTreeMap::new();
     let mut missing = None::<Missing>;
     for (name, location) in wanted {
         if listed.contains_key(name) {
             continue;
         }
+
         let file = file_of(name)?;
         let source = sources.entry(location).or_insert_with(|| open(client, location));
         match source.as_ref().map(|source| client.get(&**source, &name.as_str().into())) {
@@ -119,12 +121,14 @@ pub fn copy(client: &Client, wanted: &Payloads, backup: &dyn Disk) -> io::Result
             Ok(Err(error)) => *source = Err(error),
             Ok(Ok(None)) | Err(_) => {}
         }
+
         let cause = source
             .as_ref()
             .map_or_else(ToString::to_string, |_| format!("{location} does not have {name}"));
         missing.get_or_insert(Missing { count: 0, cause }).count += 1;
         listed.insert(name.clone(), MISSING.to_owned());
     }
+
     if listed != before {
         let text =
             String::from_iter(listed.iter().map(|(name, checksum)| format!("{name} {checksum}\n")));

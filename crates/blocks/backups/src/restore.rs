@@ -88,6 +88,7 @@ impl Source {
                 // Another generation has exactly that revision, or none is chosen.
                 Goal::Revision(_) => false,
             };
+
             match backup.reach(goal) {
                 Ok(last) if best.as_ref().is_none_or(|(best, _)| best.revision < last.revision) => {
                     best = Some((last, backup))
@@ -109,6 +110,7 @@ impl Source {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let none =
             || refusal.unwrap_or_else(|| BackupError::Absent { path: archive.location().into() });
         Ok((best.ok_or_else(none)?.1, skipped))
@@ -153,6 +155,7 @@ impl Source {
         let space = Space::new(local.clone(), Arc::clone(client.world()));
         let prepared = staged.prepare(&space, &options, blocks).await;
         local.close().await;
+
         let mut wanted = prepared?;
         if let Some(location) = &options.payloads_to {
             wanted.values_mut().for_each(|source| source.clone_from(location));
@@ -189,6 +192,7 @@ impl Staged {
             ),
             None => catalog::spaces(space).await?,
         };
+
         let mut payloads = Payloads::new();
         for range in &ranges {
             if !options.resumes {
@@ -202,11 +206,13 @@ impl Staged {
             }
             payloads.extend(stored_blobs(range).await?);
         }
+
         if options.rewinds {
             repair_times(space, blocks).await?;
         }
         self.source_id = tables::remember_id(space).await?;
         tables::update(space, &RESTORE, |restore| restore.is_held = options.holds).await?;
+
         // It gets a new id, and so needs a new location. Among the backups of the old store, which may still run or be restored again,
         // nobody could tell which history is the right one.
         let begin_anew = |status: &mut tables::Status| {

@@ -158,6 +158,7 @@ impl Schedule {
                 world.sleep(interval.min(RETRY_PAUSE)).await;
                 continue;
             }
+
             let archive = self.archive.clone();
             let retention = self.settings.retention;
             if let Err(error) =
@@ -198,6 +199,7 @@ impl Schedule {
             let Err(error) = self.add_increment(&generation).await else { continue };
             self.record_failure(&error).await;
             due = due.earliest(Deadline::after(world, RETRY_PAUSE));
+
             let is_outage = matches!(
                 error,
                 Error::Store(_) | Error::Backup(BackupError::Io { .. } | BackupError::Read(_))
@@ -224,6 +226,7 @@ impl Schedule {
             .map_or_else(|| Engine::Other(self.space.engine().clone()), Engine::Local);
         let taken =
             take::update(&self.space, engine, backup_in(generation), self.archive.client()).await?;
+
         // If this fails, more stays pinned than has to.
         drop(
             pins::set(
@@ -234,6 +237,7 @@ impl Schedule {
             )
             .await,
         );
+
         let record = |status: &mut Status| {
             taken.record(status);
             status.failure = taken.missing.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -281,6 +285,7 @@ fn prune(archive: &Archive, retention: Duration, gap_max: Duration) -> Result<()
     let generations = archive.generations()?;
     let begun = Vec::from_iter(generations.iter().map(|generation| generation.began()));
     let Some(cutoff) = cutoff(&begun, retention, gap_max) else { return Ok(()) };
+
     let mut kept = 0;
     for generation in generations {
         if kept >= GENERATIONS_MIN && generation.began() >= cutoff {

@@ -79,6 +79,7 @@ pub async fn update<V: Record + Default>(
         tx.making_room();
         Ok::<_, TransactError<StoreFault>>(row)
     };
+
     Ok(space
         .transact(Deadline::after(&**space.world(), TIMEOUT), body)
         .await

@@ -60,6 +60,7 @@ pub(crate) async fn begin(space: &Space, archive: &Archive) -> Result<Arc<Genera
         tables::remember_id(space).await?;
         tables::update(space, &STATUS, |status| status.id = 0).await?;
     }
+
     let id = tables::store_id(space).await?;
     let now = space.now();
     let archive = archive.clone();
@@ -100,6 +101,7 @@ pub(crate) async fn update(
         };
         Ok((backup, update))
     };
+
     let (backup, update) = blocking(write).await?;
     let backup = Arc::new(backup);
     let missing = copy_payloads(space, Arc::clone(&backup), client).await?;
@@ -137,6 +139,7 @@ async fn once(
         // By the id, the restore of a namespace recognises the backup of another store.
         drop(within(world, Deadline::after(world, PINNED_WITHIN), tables::store_id(space)).await);
     }
+
     let taken = taking.await;
     if taken.is_ok() || pinned.is_ok() {
         pins::remove(space, &pin).await;
@@ -177,6 +180,7 @@ pub async fn to_folder(
             )
             .await;
         }
+
         let began = space.now();
         let revision = space.engine().checkpoint(folder).await.map_err(StoreFault::from)?;
         Ok(Taken {

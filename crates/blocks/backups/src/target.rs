@@ -62,6 +62,7 @@ pub fn refuse_unfinished_restore(data: &Path) -> Result<(), Failure> {
     if !is_unfinished(data) {
         return Ok(());
     }
+
     let data = data.display();
     Err(Failure::new(
         "OUTR-0031",
@@ -112,11 +113,13 @@ impl TargetFolder {
         let marker = data.join(MARKER);
         DirBuilder::new().recursive(true).mode(0o700).create(&marker)?;
         sync_names(data)?;
+
         let lock = File::open(&marker)?;
         // Other errors are ignored: some network file systems cannot lock a folder.
         if let Err(TryLockError::WouldBlock) = lock.try_lock() {
             return Err(TargetError::InUse);
         }
+
         let target = Self { data: data.to_owned(), before, _lock: lock };
         target.remove_partial_store()?;
         check_empty(data)?;
@@ -177,6 +180,7 @@ impl TargetFolder {
             // The list may go only when the files are gone for good.
             sync_names(&self.data)?;
         }
+
         for entry in fs::read_dir(marker)? {
             let path = entry?.path();
             let removed =

@@ -50,6 +50,7 @@ async fn a_file_of_any_length_needs_its_key() {
             open(Keys::from_identity_file(&folder.join("key")).unwrap()).generations().unwrap()[0]
                 .open("rows")
         };
+
         for length in [0, 1, 1 << 16, PART_BYTES, 3 * PART_BYTES + 1] {
             let data = Vec::from_iter((0..length).map(|it| (it % 251) as u8));
             let file = generation.create("rows").unwrap();
@@ -76,6 +77,7 @@ async fn payloads_are_copied_once_they_can_be_read_and_are_put_back() {
         let wanted = [("0a".to_owned(), source.to_str().unwrap().to_owned())].into();
         assert!(payloads::copy(archive.client(), &wanted, backup).unwrap().is_some());
         assert!(payloads::verify(backup).is_err());
+
         fs::create_dir(&source).unwrap();
         fs::write(source.join("0a"), "scan").unwrap();
         assert_eq!(payloads::copy(archive.client(), &wanted, backup).unwrap(), None);

@@ -55,6 +55,7 @@ impl Upload {
             let took = client.world.mono().since(self.part_began);
             client.wait(client.world.sleep(pause_after(took)).map(Ok))?;
         }
+
         let parts = match &mut self.parts {
             Some(parts) => parts,
             none => none.insert(client.wait(objects.put_multipart(&self.path))?),

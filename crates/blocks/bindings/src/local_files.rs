@@ -104,6 +104,7 @@ impl LocalFiles {
             }
             _ => return Err(BindingError::Invalid("the metadata has no fileName".to_owned())),
         };
+
         let root = Arc::clone(&self.root);
         // File I/O may block for long, especially on network disks.
         let working = tokio::task::spawn_blocking(move || root.work(&name, &request));
@@ -191,6 +192,7 @@ impl Root {
                     let limit = format!("there are more than {FILES_MAX} files");
                     return Err(io::Error::other(limit));
                 }
+
                 if entry.file_type() == Some(Type::Directory) {
                     folders.push(relative.join(name));
                 } else {
@@ -214,6 +216,7 @@ impl Root {
                 relative.pop();
                 continue;
             }
+
             let current = open.last().unwrap_or(&self.folder);
             match readlinkat(current, part.as_os_str()) {
                 Ok(target) => {
@@ -221,6 +224,7 @@ impl Root {
                     if links > LINKS_MAX {
                         return Err(Errno::ELOOP.into());
                     }
+
                     let target = Path::new(&target);
                     if target.is_absolute() {
                         open.clear();
@@ -234,10 +238,12 @@ impl Root {
                 Err(Errno::EINVAL | Errno::ENOENT) => {}
                 Err(error) => return Err(error.into()),
             }
+
             relative.push(&part);
             if left.is_empty() {
                 return Ok(ResolvedPath { folder: current.try_clone()?, name: part, relative });
             }
+
             if make {
                 match mkdirat(current, part.as_os_str(), Mode::from_bits_truncate(0o777)) {
                     // Another request may have made it, and not synced it yet.
@@ -350,10 +356,12 @@ mod tests {
             files.call("create", "c", encoded).await.unwrap();
             assert_eq!(files.call("get", "c", "").await.unwrap(), "hello");
         }
+
         let created: serde_json::Value =
             serde_json::from_str(&files.call("create", "", "{}").await.unwrap()).unwrap();
         let created = created["fileName"].as_str().unwrap().to_owned();
         assert_eq!(files.call("get", &created, "").await.unwrap(), "{}");
+
         files.call("delete", &created, "").await.unwrap();
         let list = files.call("list", "", "").await.unwrap();
         let list: Vec<String> = serde_json::from_str(&list).unwrap();
@@ -379,6 +387,7 @@ mod tests {
             assert!(files.call("get", name, "").await.is_err(), "{name}");
         }
         assert!(files.call("get", absolute.to_str().unwrap(), "").await.is_err());
+
         files.call("create", "../secret", "\"inside!\"").await.unwrap();
         assert_eq!(fs::read_to_string(&absolute).unwrap(), "outside");
         assert_eq!(files.call("get", "link", "").await.unwrap(), "inside!");

@@ -31,6 +31,7 @@ impl Store {
             return Err(ApplyError::TooLate);
         }
         self.space().check_outage()?;
+
         let body = |tx: Tx| async move {
             let mut current = BTreeMap::new();
             for change in changes {
@@ -73,6 +74,7 @@ impl Store {
         if signature.author.len().max(signature.note.len()) > NOTE_BYTES_MAX {
             return Err(ApplyError::NoteTooLong);
         }
+
         let mut seen = BTreeSet::new();
         let mut sum = 0;
         for Change { key, action, .. } in changes {
@@ -80,6 +82,7 @@ impl Store {
             if !seen.insert(key) {
                 return Err(ApplyError::Twice { key: key.clone() });
             }
+
             if let Action::Set { value, metadata } = action {
                 let metadata_bytes: usize =
                     metadata.iter().map(|(name, text)| name.len() + text.len()).sum();
@@ -114,6 +117,7 @@ impl Store {
         {
             return Err(refused(ApplyError::Version { key: key.clone(), expected, found }));
         }
+
         let number = current.as_ref().map_or(0, |row| row.number);
         let (value, metadata) = match action {
             Action::Set { value, metadata } => (Some(value.clone()), metadata.clone()),
@@ -133,6 +137,7 @@ impl Store {
                 return Ok(None);
             }
         };
+
         let unchanged = match &current {
             Some(row) => row.value == value && row.metadata == metadata,
             None => value.is_none(),
@@ -140,6 +145,7 @@ impl Store {
         if unchanged {
             return Ok(current);
         }
+
         let Signature { author, note } = signature.clone();
         let now = self.space().now();
         let stamp = logical::stamp(&**self.space().world(), now).to_bits();

@@ -117,6 +117,7 @@ impl AnyStore {
             }
             Self::External { store, world } => (Arc::clone(store), Arc::clone(world)),
         };
+
         // Watch before reading, so that a change during the read is not missed.
         let watch = store.watch(keys).await?;
         let seen = match store.get(keys).await {
@@ -241,6 +242,7 @@ impl ExternalFollower {
             }
             return Ok(BTreeMap::new());
         };
+
         let requested = if to_read.is_empty() { &self.keys } else { to_read };
         let versions = match self.store.get(requested).await {
             // No keys were named, and all keys together are too large to cache.
@@ -250,6 +252,7 @@ impl ExternalFollower {
             }
             versions => versions?,
         };
+
         let compared: BTreeSet<String> = match requested.is_empty() {
             true => self.seen.keys().chain(versions.keys()).cloned().collect(),
             false => requested.iter().cloned().collect(),

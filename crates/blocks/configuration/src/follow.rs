@@ -104,6 +104,7 @@ impl Follower {
             }
             None => self.keys.clone(),
         };
+
         let position = match &recent {
             Some((_, position)) => position.clone(),
             None => self.store.position().await?,
@@ -113,6 +114,7 @@ impl Follower {
             self.has_unread = false;
             return Ok(BTreeMap::new());
         }
+
         let seen = &self.seen;
         let mut changed = BTreeMap::new();
         let mut reported = Vec::new();
@@ -129,6 +131,7 @@ impl Follower {
             present.push(key);
             bytes <= ANSWER_BYTES_MAX
         });
+
         // Changes beyond the size limit come with the next call.
         let complete = complete.await?;
         if complete {
@@ -144,6 +147,7 @@ impl Follower {
             }
             self.read = Some(position);
         }
+
         self.seen.extend(reported);
         self.has_unread = !complete;
         Ok(changed)

@@ -69,6 +69,7 @@ impl Store {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
         keys.iter().try_for_each(|key| self.current_key(key).map(drop))?;
+
         let timeout =
             if values.lock().is_some() { READ_TIMEOUT } else { READ_TIMEOUT_WITHOUT_COPY };
         let why = match self.space().unless_unavailable(timeout, read).await {
@@ -92,6 +93,7 @@ async fn copy(store: Store, shared: SharedValues) {
         }
         Ok::<_, GetError>(Some((follower, values)))
     };
+
     let world = &**store.space().world();
     if let Some((mut follower, values)) = until_done(world, "configuration", read_all).await {
         *shared.lock() = Some(values);
@@ -102,6 +104,7 @@ async fn copy(store: Store, shared: SharedValues) {
             }
         }
     }
+
     *shared.lock() = None;
     tracing::warn!(
         store = store.name(),

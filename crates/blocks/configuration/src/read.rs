@@ -71,6 +71,7 @@ impl Store {
         if keys.len() > KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
+
         let stored = keys.iter().map(|key| Ok(CURRENT.key(&self.current_key(key)?)));
         let stored = stored.collect::<Result<Vec<Bytes>, GetError>>()?;
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
@@ -82,6 +83,7 @@ impl Store {
                 return Ok(false);
             }
         }
+
         let mut scan = Scan::new(&*snapshot, &CURRENT, self.range());
         while keys.is_empty()
             && let Some(row) = scan.next().await.map_err(GetError::Store)?
@@ -113,6 +115,7 @@ impl Store {
         if at.since(read.at) >= CHANGES_KEPT / 2 {
             return Ok(None);
         }
+
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let mut range = CHANGED.range(&self.section());
         range.start = read.last.clone().unwrap_or(range.start);
@@ -124,6 +127,7 @@ impl Store {
         {
             return Ok(None);
         }
+
         let key = |entry: outrigger_keyspace::Entry| {
             String::from_utf8(entry.value.bytes.into())
                 .map_err(|_| Corrupt("a key that is not UTF-8"))

@@ -39,6 +39,7 @@ async fn versions_keep_growing_across_a_deletion() {
     let store = fresh();
     apply(&store, &[Change::set("a", "1"), Change::set("b", "x")]).await.unwrap();
     apply(&store, &[Change::set("a", "2")]).await.unwrap();
+
     // Setting the current value is no change.
     assert_eq!(formatted(apply(&store, &[Change::set("a", "2")]).await.unwrap()), ["a=2@2"]);
     assert_eq!(
@@ -78,6 +79,7 @@ async fn restore_and_forget() {
     for value in ["1", "2"] {
         apply(&store, &[Change::set("a", value)]).await.unwrap();
     }
+
     let back = |version| [Change::new("a", Action::Restore { version })];
     assert_eq!(formatted(apply(&store, &back(1)).await.unwrap()), ["a=1@3"]);
     apply(&store, &[Change::new("a", Action::Delete)]).await.unwrap();
@@ -122,6 +124,7 @@ async fn bounds_are_errors_that_change_nothing() {
         assert!(apply(&store, &changes).await.is_err());
     }
     assert!(current(&store, &[]).await.is_empty());
+
     apply(&store, &many(12, &full)).await.unwrap();
     let keys = vec!["k".to_owned(); limits::KEYS_MAX + 1];
     assert!(matches!(store.get(&keys).await, Err(GetError::TooManyKeys { .. })));
@@ -130,6 +133,7 @@ async fn bounds_are_errors_that_change_nothing() {
         apply(&store, &more.collect::<Vec<_>>()).await.unwrap();
     }
     assert_eq!(store.get(&[]).await, Err(GetError::AnswerTooLarge));
+
     // A follower receives all keys, in several batches.
     let mut follower = store.follow_from_nothing(&[]);
     let mut seen = 0;
@@ -158,6 +162,7 @@ async fn followers_see_whole_commits_and_latest_values() {
     let mut one = store.follow(&["b".to_owned()]).await.unwrap();
     apply(&store, &[Change::set("a", "2"), Change::set("c", "1")]).await.unwrap();
     assert_eq!(formatted(all.changed().await), ["a=2@2", "c=1@1"]);
+
     apply(&store, &[Change::set("b", "2")]).await.unwrap();
     apply(&store, &[Change::set("b", "3")]).await.unwrap();
     assert_eq!(formatted(one.changed().await), ["b=3@3"]);
@@ -182,6 +187,7 @@ async fn follower_reads_only_the_changed_keys() {
     let (changed, next) = store.changed_after(&read).await.unwrap().unwrap();
     assert_eq!(Vec::from_iter(changed), ["k07", "k08"]);
     assert!(store.changed_after(&next).await.unwrap().unwrap().0.is_empty());
+
     // After too many changes, or too long a time, all keys have to be read again.
     for round in 0..12 {
         let keys = (0..90).map(|key| Change::set(format!("k{key:02}"), format!("r{round}")));

@@ -55,6 +55,7 @@ pub(crate) async fn record(space: &Space, number: Option<u64>, mut action: Actio
         tx.making_room();
         Ok::<_, TransactError<StoreFault>>(number)
     });
+
     let recorded = recording.await.map_err(TransactError::into_error);
     let Action { name, app, operation, request, .. } = action;
     match &recorded {

@@ -142,6 +142,7 @@ async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<()
         })?;
         Some((runtime.console?, app))
     });
+
     let (url, app) = console_and_app.ok_or_else(|| {
         let what = app_id.map_or_else(
             || "no runtime of this machine serves a console".to_owned(),
@@ -156,6 +157,7 @@ async fn open(app_id: Option<&str>, print: bool, context: &Context) -> Result<()
         output::note("the link has no token, since this is no terminal; --print adds one");
         return Ok(());
     }
+
     let user = context.environment.get("USER").filter(|user| !["admin", "terminal"].contains(user));
     let request = NewToken {
         name: user.unwrap_or("operator").to_owned(),

@@ -100,6 +100,7 @@ impl Console {
                 ASSETS.iter().find(|(name, ..)| *name == path && is_read).ok_or_else(not_found)?;
             return Ok(reply(StatusCode::OK, media_type, Bytes::from_static(file)));
         };
+
         let host = &(self.host)()
             .ok_or_else(|| Fault::new(&catalogue::NO_RUNTIME, "this runtime is stopping"))?;
         let token = self.authenticate(host, head).await?;
@@ -110,6 +111,7 @@ impl Console {
                 &serde_json::json!({ "name": token.name, "role": token.role(), "version": version, "traceUrl": trace_url }),
             );
         }
+
         let rest = rest.strip_prefix("apps/").ok_or_else(not_found)?;
         let (app, route_path) = rest.split_at(rest.find('/').ok_or_else(not_found)?);
         let (route, role) = console_route(host, &head.method, route_path).ok_or_else(not_found)?;
@@ -122,6 +124,7 @@ impl Console {
             );
             return Err(Fault::new(&codes::CONSOLE_ROLE, message));
         }
+
         let app = percent_decode_str(app).decode_utf8_lossy();
         let (app, process) =
             app.split_once('@').map_or((&*app, None), |(app, process)| (app, Some(process)));
@@ -134,6 +137,7 @@ impl Console {
                 .map_or_else(|| route_path.to_owned(), |query| format!("{route_path}?{query}")),
             body: read(host, content).await?,
         };
+
         let action = (role == Role::Write).then(|| Action {
             time_ms: host.world.wall().0,
             name: token.name,
@@ -142,6 +146,7 @@ impl Console {
             request: format!("{} {}", request.method, request.uri),
             status: 0,
         });
+
         let audited = host.part::<Tokens>().get().map(|tokens| &tokens.space).zip(action);
         let number = match &audited {
             Some((space, action)) => audit::record(space, None, action.clone()).await,
@@ -175,6 +180,7 @@ impl Console {
         }) {
             return Ok(token.clone());
         }
+
         let stored = match host.part::<Tokens>().get() {
             Some(tokens) => tokens.check(secret, host.is_store_unavailable()).await,
             None => Ok(None),

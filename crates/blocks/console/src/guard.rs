@@ -40,6 +40,7 @@ pub(crate) fn check(options: &ConsoleOptions, head: &Parts) -> Result<(), Fault>
             format!("the console is not served for the host {name:?}"),
         ));
     }
+
     let Some(origin) = head.headers.get(header::ORIGIN).map(text) else { return Ok(()) };
     let is_own =
         origin.split_once("://").is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(&authority));

@@ -31,6 +31,7 @@ async fn a_token_works_until_it_expires_or_is_revoked() {
                 .unwrap()
         );
     }
+
     let role = async |secret| tokens.check(secret, false).await.unwrap().map(|token| token.role());
     assert_eq!((role(&ann).await, role(&unknown).await), (Some(Role::Read), None));
     assert_eq!(tokens.revoke("ann", deadline).await.unwrap(), 1);
@@ -51,6 +52,7 @@ async fn a_token_that_another_runtime_has_revoked_does_not_return_in_an_outage()
         tokens.add(secret, &token, deadline).await.unwrap();
         tokens.check(secret, false).await.unwrap().unwrap();
     }
+
     world.sleep(Duration::from_secs(1)).await;
     Tokens::new(tokens.space.clone()).revoke("ann", deadline).await.unwrap();
     world.sleep(Duration::from_secs(1)).await;

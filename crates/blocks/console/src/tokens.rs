@@ -111,6 +111,7 @@ impl Tokens {
         if !secret.starts_with(PREFIX) {
             return Ok(None);
         }
+
         let hash = hash(secret);
         let world = &**self.space.world();
         let deadline = Deadline::after(

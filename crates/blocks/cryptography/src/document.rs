@@ -89,6 +89,7 @@ pub fn seal(
     rand::fill(&mut data_key)
         .and_then(|()| rand::fill(&mut prefix))
         .map_err(|_| CryptoError::Cipher)?;
+
     let manifest = Manifest {
         key: key_name.to_owned(),
         wrapping: wrapping.number(),
@@ -99,6 +100,7 @@ pub fn seal(
         },
         prefix: STANDARD.encode(prefix),
     };
+
     let manifest = serde_json::to_string(&manifest).map_err(|_| CryptoError::Cipher)?;
     let mut head = format!("{name}\n{manifest}\n");
     let signature = hmac::sign(&head_key(&data_key)?, head.as_bytes());
@@ -135,6 +137,7 @@ impl Head {
         if !name.as_bytes().starts_with(start) {
             return Err(CryptoError::Head("unsupported scheme"));
         }
+
         let mut ends = content.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
         let mut end = || ends.next().map(|(at, _)| at);
         let (Some(first), Some(second), Some(third)) = (end(), end(), end()) else {
@@ -144,6 +147,7 @@ impl Head {
         if first != name.len() || third >= SEGMENT_BYTES {
             return Err(CryptoError::Head("unsupported scheme"));
         }
+
         let head = content.split_to(third + 1).freeze();
         let wrong = CryptoError::Head("invalid manifest");
         let manifest: Manifest =
@@ -261,6 +265,7 @@ impl Segments {
         nonce[..PREFIX_BYTES].copy_from_slice(&self.prefix);
         nonce[PREFIX_BYTES..11].copy_from_slice(&self.number.to_be_bytes());
         nonce[11] = u8::from(is_last);
+
         let nonce = Nonce::assume_unique_for_key(nonce);
         let mut segment = BytesMut::with_capacity(length + TAG_BYTES);
         segment.extend_from_slice(&self.buffer[..length]);

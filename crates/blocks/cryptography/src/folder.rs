@@ -43,6 +43,7 @@ impl Keys for KeyFolder {
             if name.contains("..") {
                 return Err(missing("is not allowed: its name contains .."));
             }
+
             // A name is never treated as an absolute path.
             let path = folder.join(name.trim_start_matches('/'));
             let mut content = Vec::new();
@@ -53,6 +54,7 @@ impl Keys for KeyFolder {
                     Err(std::io::ErrorKind::NotFound.into())
                 }
             });
+
             let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content));
             read.map_err(|error| missing(&format!("cannot be read: {error}")))?;
             Key::parse(&name, &content)

@@ -114,6 +114,7 @@ impl Key {
         if content.is_empty() {
             return Err(bad(&"it is empty"));
         }
+
         let text = content.trim_ascii_end();
         let text = &text[..text.iter().rposition(|byte| *byte != b'=').map_or(0, |at| at + 1)];
         let decoded = STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
@@ -145,6 +146,7 @@ impl Key {
             }
             other => return Err(bad(&format!("its type {other:?} wraps no keys"))),
         };
+
         let mut uses = jwk.key_ops.clone().filter(|uses| !uses.is_empty());
         if jwk.usage.as_deref().is_some_and(|usage| !usage.is_empty() && usage != "enc") {
             uses = Some(Vec::new());

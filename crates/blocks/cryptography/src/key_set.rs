@@ -82,6 +82,7 @@ impl KeySet {
             let deadline = Deadline::after(&*self.world, self.timeout_left());
             _ = within(&*self.world, deadline, self.refresh(name)).await;
         }
+
         let cache = self.cache.borrow();
         match cache.named(name) {
             Some(key) => Key::from_jwk(key),
@@ -113,6 +114,7 @@ impl KeySet {
             return;
         }
         self.cache.send_modify(|cache| cache.fetching_since = Some(self.world.mono()));
+
         let document = (self.fetch)();
         let world = Arc::clone(&self.world);
         let cache = self.cache.clone();

@@ -51,6 +51,7 @@ fn decrypted(
             }
             start.extend_from_slice(pieces.next().ok_or(CryptoError::Head("too short"))?);
         };
+
         let mut segments = head.open(key)?;
         for piece in [&start[..]].into_iter().chain(pieces) {
             segments.push(piece);
@@ -118,6 +119,7 @@ fn tampering_or_truncation_yields_whole_segments_and_an_error() {
         fails(&changed, &format!("changed at {at}"));
         fails(&document[..at], &format!("cut at {at}"));
     }
+
     let (first, rest) = document[head..].split_at(SEGMENT + 16);
     let (second, third) = rest.split_at(SEGMENT + 16);
     fails(&[&document[..head], second, first, third].concat(), "another order");

@@ -49,6 +49,7 @@ impl Delayed {
             if old.is_empty() {
                 return Ok(rows.is_empty());
             }
+
             let take = async |tx: Tx| {
                 for &key in &old {
                     let Some((message, _)) = tx.get(&OUTGOING, key).await? else { continue };
@@ -150,6 +151,7 @@ impl DelayedEvents {
         let mut other_app_ids =
             BTreeSet::from_iter(subscribers.filter(|app_id| !app_id.is_empty()));
         other_app_ids.extend(app_ids.iter().map(String::as_str));
+
         let mut events = Self::default();
         let mut rows = Scan::new(snapshot, &LATER, LATER.range(&(broker.to_owned(),)));
         while let Some(Row { key: (_, due_ms, _), value: later, .. }) = rows.next().await? {

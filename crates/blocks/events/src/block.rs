@@ -85,6 +85,7 @@ impl Lifecycle for EventsBlock {
             if let Some(Store(space)) = host.part().get() {
                 Protections::reload(host, space).await;
             }
+
             api::leftovers::start_adoptions(host, &components);
             if let Some(subscriptions) = host.part::<Subscriptions>().get() {
                 subscriptions.update_streams(&components);

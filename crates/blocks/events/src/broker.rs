@@ -94,6 +94,7 @@ impl Broker {
             peers.clone(),
             Arc::clone(&sweeper),
         ));
+
         let publisher = Arc::new(Publisher::new(
             space.clone(),
             Arc::clone(&name),
@@ -123,6 +124,7 @@ impl Broker {
             };
             world.spawn(name, Box::pin(task))
         };
+
         let tasks = vec![
             when_released("events sweeper", Box::pin(Arc::clone(&sweeper).run())),
             world.spawn("events for later", Box::pin(Arc::clone(&publisher).publish_delayed())),
@@ -130,6 +132,7 @@ impl Broker {
             world.spawn("events streams", Box::pin(Arc::clone(&kept).follow())),
             world.spawn("events groups", Box::pin(Arc::clone(&temporary_groups).run())),
         ];
+
         Arc::new(Self {
             space,
             name,

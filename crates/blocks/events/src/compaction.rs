@@ -49,6 +49,7 @@ pub(crate) async fn keep_newest(
                 writes.push(Write::Delete { key: row.clone() });
             }
         }
+
         if !removes {
             let value = StoredStamp::from(stamp_of(&leaving[index].key)?).encode_record();
             writes.push(Write::Put { key: row, value, expires_at: None });
@@ -56,6 +57,7 @@ pub(crate) async fn keep_newest(
             staying.insert(index);
         }
     }
+
     // One range deletion for each gap between retained messages.
     let mut from = 0;
     for until in staying.into_iter().chain([leaving.len()]) {

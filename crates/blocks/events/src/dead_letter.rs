@@ -174,6 +174,7 @@ impl Provenance<'_> {
         metadata.extend(notes.map(|(name, text)| (name.to_owned(), text)));
         metadata.remove(FIRST_REASON);
         metadata.remove(FIRST_TIME);
+
         let first = metadata.remove(FIRST_FAILURE);
         if let Some((time, reason)) = first.as_deref().and_then(|first| first.split_once(' ')) {
             metadata.insert(FIRST_TIME.to_owned(), time.to_owned());

@@ -63,12 +63,14 @@ impl Dispatchers {
         if dispatchers.len() == dispatchers.capacity() {
             dispatchers.retain(|_, running| !running.commands.is_closed());
         }
+
         // A dispatcher that ends normally closes its queue under this lock.
         if let Some(running) = dispatchers.get(name).filter(|running| !running.commands.is_closed())
         {
             drop(running.commands.send(command));
             return Some(running.commands.clone());
         }
+
         let (commands, inbox) = commands();
         let counters = Arc::<Counters>::default();
         drop(commands.send(command));
@@ -129,6 +131,7 @@ impl Dispatchers {
             drop(commands.send(Command::Close { done }));
             gone.push(dropped);
         }
+
         let deadline = Deadline::after(world, grace);
         let mut all_gone = futures_util::future::join_all(gone.iter_mut());
         if within(world, deadline, &mut all_gone).await.is_ok() {

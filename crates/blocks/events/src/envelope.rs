@@ -67,6 +67,7 @@ impl Form {
         if content_type == "application/json" {
             return Self::Json;
         }
+
         let lower = content_type.to_ascii_lowercase();
         let (media_type, parameters) = lower.split_once(';').unwrap_or((&lower, ""));
         let media_type = media_type.trim();
@@ -174,6 +175,7 @@ impl Names {
         if is_content_type(content_type, CONTENT_TYPE) {
             return self.complete(origin, data);
         }
+
         let content_type = if content_type.is_empty() { "text/plain" } else { content_type };
         let mut out = NewEnvelope {
             id: origin.id,
@@ -190,6 +192,7 @@ impl Names {
             expiration: origin.expires_at.map(rfc3339),
             ..NewEnvelope::default()
         };
+
         let mut others = Vec::new();
         for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
             let key = key.to_ascii_lowercase();
@@ -204,6 +207,7 @@ impl Names {
                 _ => others.extend(extension(&key).map(|name| (name.to_owned(), value))),
             }
         }
+
         out.traceparent = out.traceparent.or(out.traceid).or(origin.trace_parent);
         out.traceid = out.traceparent;
         match (Form::of(content_type), std::str::from_utf8(data)) {
@@ -216,6 +220,7 @@ impl Names {
             // Also invalid UTF-8, which a string would alter unnoticed.
             _ => out.data_base64 = Some(STANDARD.encode(data)),
         }
+
         let json = json_of(&out, 512 + data.len());
         if others.is_empty() {
             return Ok(json);
@@ -251,6 +256,7 @@ impl Names {
         }
         envelope.set_text("topic", origin.topic);
         envelope.set_text("pubsubname", origin.broker);
+
         // Keep the event's own trace context: ours would take it out of its trace.
         let is_traced = envelope.has("traceparent");
         let parent_of_event = envelope.text("traceparent");

@@ -56,6 +56,7 @@ impl Broker {
             PublishTime { now, is_behind: false },
             |_| None,
         )?;
+
         let writes = std::mem::take(&mut prepared.writes);
         let mut writes = prepared.finish_writes(writes, marks);
         if marks {
@@ -171,6 +172,7 @@ impl Broker {
                     }
                 }
             };
+
             let changed = async {
                 tokio::select! {
                     biased;

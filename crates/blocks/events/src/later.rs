@@ -59,6 +59,7 @@ pub(crate) async fn repair_times(
         tx.delete(&LATER, key);
         moved.into_iter().chain(referrers).for_each(|write| tx.write(write));
     };
+
     outrigger_work::rewrite(
         space,
         &LATER,
@@ -131,6 +132,7 @@ impl Delayed {
             }
             bytes += entry.key.len() + entry.value.bytes.len();
             due.end = Some(due.after(&entry.key).start);
+
             let Later { topic, message, .. } = Later::decode_record(entry.value.bytes)?;
             match Message::decode_record(message) {
                 Ok(message) => batch.push((topic, message)),
@@ -140,6 +142,7 @@ impl Delayed {
                 }
             }
         }
+
         if bytes > 0 {
             writes(batch).into_iter().for_each(|write| tx.write(write));
             tx.write(Write::DeleteRange { range: due });
@@ -174,6 +177,7 @@ impl Delayed {
             drop(snapshot);
             let Some(last) = rows.last() else { return Ok(ADOPTION_INTERVAL) };
             left = left.after(&last.stored_key);
+
             let now = world.wall();
             let wait = |due_ms| Wall(due_ms).plus(ADOPTED_AFTER).since(now);
             let wanted = rows.iter().filter(|row| is_wanted(&row.value));
@@ -195,12 +199,14 @@ impl Delayed {
                 }
                 Ok::<_, TransactError<StoreFault>>(())
             };
+
             if !overdue.is_empty() {
                 let taken =
                     continuing(self.space.transact(Deadline::after(world, COMMIT_WITHIN), take))
                         .await;
                 taken.map_err(TransactError::into_error)?;
             }
+
             if let Some(next) = coming.first() {
                 return Ok(wait(next.key.1));
             }
@@ -221,6 +227,7 @@ impl Delayed {
             let first = page.entries.first().map(|first| LATER.decode_key(&first.key));
             Ok(first.transpose()?.map_or(NEVER, |(_, due_ms, _)| Wall(due_ms)))
         };
+
         loop {
             let due = until_done(&**self.space.world(), "delayed messages", first_due).await;
             self.first_due.send_replace(Some(due));

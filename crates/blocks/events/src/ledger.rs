@@ -194,6 +194,7 @@ impl Ledger {
             let ordinal = Some(self.next_ordinal);
             self.next_ordinal += 1;
             self.read_to = stamp;
+
             let key = key_of(&value).map(|key| self.lanes().key(key));
             if key.as_ref().is_some_and(|key| {
                 self.parked.contains_key(&stamp) || self.lanes().is_spilled(key, stamp)
@@ -204,12 +205,14 @@ impl Ledger {
                 self.cursor_dirty = true;
                 continue;
             }
+
             let failed = 0;
             let deferred = None;
             let since = now;
             let urgent = is_urgent(&value);
             self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
         }
+
         if more {
             return true;
         }
@@ -311,6 +314,7 @@ impl Ledger {
             return Some(message);
         }
         self.due_first = !self.due_first;
+
         let (first, second) = if self.due_first {
             (&mut self.due, &mut self.waiting)
         } else {
@@ -425,6 +429,7 @@ impl Ledger {
                 count += 1;
             }
         }
+
         plan.floor = settled.floor();
         self.cursor_underway = std::mem::take(&mut self.cursor_dirty);
         if self.cursor_underway || count > self.settled_count {

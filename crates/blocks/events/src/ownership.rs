@@ -21,6 +21,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
         return Ok(Ownership::new("temporary-groups", String::new(), Owner::Anyone)
             .with(Mobility::Annotation));
     }
+
     let broker = row.text()?;
     if table == RETENTIONS.number() {
         return Ok(Ownership::of_app("app", row.text()?));
@@ -29,6 +30,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
         let later = LATER.decode(row.value.clone())?;
         return Ok(ownership_of_topic(&broker, &later.topic).with(mobility(&later.message)));
     }
+
     let mut ownership = ownership_of_topic(&broker, &row.text()?);
     if table == GROUPS.number() {
         ownership.group = Some(row.text()?);

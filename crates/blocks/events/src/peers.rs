@@ -49,6 +49,7 @@ pub(crate) async fn until_lost(peers: &dyn Peers, space: &Space, name: &str) {
         // One request may have waited through the whole outage.
         had_outage |= !has_store || space.world().mono().since(asked_at) > RETURNS_WITHIN;
         space.world().sleep(RETURNS_WITHIN).await;
+
         // After an outage it gets a second round, since it has to attach and register again.
         if has_store
             && !std::mem::take(&mut had_outage)

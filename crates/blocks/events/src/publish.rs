@@ -79,6 +79,7 @@ impl Publisher {
         if prepared.writes.is_empty() && receipt.is_none() {
             return Ok(Vec::new());
         }
+
         let places = if receipt.is_some() || prepared.ids.iter().any(Option::is_some) {
             // Boxed, like the other rare paths: the future of a publish is copied several times.
             Box::pin(once::publish(
@@ -102,6 +103,7 @@ impl Publisher {
         if announce && !places.is_empty() {
             self.known_topics.insert(topic, prepared.keys);
         }
+
         if !dues.is_empty() {
             Box::pin(self.delayed.settle(topic, dues)).await;
         }
@@ -147,6 +149,7 @@ impl Publisher {
                 writes.push(urgent(keys, 1));
             }
         }
+
         writes.extend(referrers(&writes));
         for (keys, appended) in topics.values() {
             writes.extend([count(keys, *appended), exists(keys)]);
@@ -170,6 +173,7 @@ impl Publisher {
         {
             threshold = None;
         }
+
         let now = logical::stamp(world, world.wall());
         let delayed = &self.delayed;
         let is_behind = delayed.may_overtake(&messages, now.wall())

@@ -131,6 +131,7 @@ impl Puller {
                     () = handle.ended() => None,
                 }
             };
+
             match within(world, until, next).await {
                 Ok(Some(leased)) => {
                     if receiving.received.is_empty() {
@@ -143,10 +144,12 @@ impl Puller {
                 Err(_) => break,
             }
         }
+
         if let (AnyBroker::Embedded(broker), []) = (&self.broker, &receiving.received[..]) {
             // An empty result would say that the topic has nothing.
             broker.space().check_outage().map_err(StoreError::from)?;
         }
+
         let receipt = |number| format!("{:016x}{number:x}", self.id);
         let pulled = |(number, delivery)| Pulled { receipt: receipt(number), delivery };
         Ok(receiving.finish().into_iter().map(pulled).collect())
@@ -210,6 +213,7 @@ impl Puller {
         if let Some(handle) = joined.as_ref().filter(|handle| !handle.has_ended()) {
             return Ok(Arc::clone(handle));
         }
+
         let consumer = Arc::clone(&self.consumer);
         let handle = Arc::new(self.broker.subscribe(self.options.clone(), consumer).await?);
         {

@@ -92,6 +92,7 @@ impl Retentions {
                 writes.push(remember(space, key, retention, KEPT));
             }
         }
+
         // A full store has to be swept all the same.
         if !writes.is_empty()
             && let Err(error) = space.write_making_room(writes).await

@@ -107,6 +107,7 @@ async fn group(
         let lag = published.saturating_sub(settled) + failed + spilled;
         return Ok(GroupStats { group, lag, failed, dispatch, ..GroupStats::default() });
     }
+
     let name = (broker.to_owned(), topic.to_owned(), PARTITION, group);
     let cursor = read::<Cursor>(snapshot, &CURSORS.key(&name)).await?.unwrap_or_default();
     let mut parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name));

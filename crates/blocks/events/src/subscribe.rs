@@ -27,6 +27,7 @@ pub(crate) async fn subscribe_here(
     };
     let commands = context.dispatchers.send_or_start(&name, command, spawn);
     let commands = commands.ok_or(SubscribeError::Closed)?;
+
     // Created before the wait, so that a cancelled caller leaves the group again.
     let handle = SubscriptionHandle::new(subscriber, commands, Arc::clone(world));
     joined.await.map_err(|_| SubscribeError::Closed)??;

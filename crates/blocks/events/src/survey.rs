@@ -217,6 +217,7 @@ impl RegisteredGroup {
                     lag.waiting_since = lag.waiting_since.into_iter().chain(due).min();
                 }
             }
+
             // Delayed events are moved to their topic only while a runtime has their broker open.
             let delayed = due_range(&self.broker, now);
             let mut delayed = Scan::new(snapshot, &LATER, delayed).limit(DELAYED_MAX);
@@ -227,6 +228,7 @@ impl RegisteredGroup {
                     lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
                 }
             }
+
             lag.oldest = lag.waiting_since;
             lag.add_parked(snapshot, &name, &cursor, now).await?;
             if self.record.paused {
@@ -258,6 +260,7 @@ impl Lag {
             return Ok(());
         }
         self.events += unread_spilled;
+
         // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
         self.due += unread_spilled.max(1);
         let prefix = ATTEMPTS.start_with(name);

@@ -95,6 +95,7 @@ impl Sweeper {
         let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
         // The first round comes soon after the start, to finish deletions that a crash interrupted.
         let mut next_round = world.sleep(settings.sweep_pause);
+
         // Requests from before this line signal nothing; the first round takes them.
         let mut requested = self.requested.subscribe();
         let mut left = None;
@@ -113,6 +114,7 @@ impl Sweeper {
             }
             let mut topics = BTreeSet::new();
             requested.mark_unchanged();
+
             let exchange = || self.retentions.exchange(&self.space, &self.broker, is_round);
             let retentions = until_done(&*world, "retention", exchange).await;
             self.requested.send_if_modified(|requested| {
@@ -122,6 +124,7 @@ impl Sweeper {
             for topic in topics {
                 self.sweep(&topic, &retentions).await;
             }
+
             if let Some(range) = left.take() {
                 let begun = world.mono();
                 left = self.next_topics(range, &retentions).await;
@@ -144,6 +147,7 @@ impl Sweeper {
             };
             Ok::<_, StoreError>((topics, rest))
         };
+
         let (topics, left) = match page.await {
             Ok(page) => page,
             Err(error) => {
@@ -195,6 +199,7 @@ impl Sweeper {
                 .collect(),
             newest: retentions.iter().any(|retention| retention.compacts(topic)),
         };
+
         loop {
             let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
             let delete_batch = |tx| delete_batch(space, tx, &keys, &names, &kept);
@@ -271,6 +276,7 @@ async fn delete_batch(
         Some(value) => Trim::decode_record(value.bytes)?,
         None => Trim::default(),
     };
+
     // Read outside the transaction, to avoid conflicts: cursors move all the time, but only forward, and the log grows
     // only at its end.
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
@@ -341,6 +347,7 @@ async fn without_groups(
     }
     let range = keys.through(floor, done);
     let is_kept = |entry: &Entry| kept.keeps_unread(&entry.value.bytes);
+
     // Usually there is nothing to delete, and only this one row is read.
     let first = snapshot.scan(&range, 1, Direction::Forward).await?;
     if first.entries.iter().all(is_kept) {
@@ -365,6 +372,7 @@ async fn handled(
     if done <= floor {
         return Ok(Deletions::default());
     }
+
     let weighs_more = kept.handled.iter().any(|limits| limits.bytes.is_some())
         && weigh(snapshot, keys, done, trim).await?;
     let page = snapshot.scan(&keys.through(floor, done), DELETE_BATCH, Direction::Forward).await?;
@@ -426,6 +434,7 @@ async fn delete_front(
     if any_urgent {
         writes.push(Write::DeleteRange { range: urgent });
     }
+
     trim.floor = last.into();
     trim.count += u64::try_from(leaving.len()).unwrap_or(u64::MAX);
     if trim.weighed_to.is_some_and(|to| Stamp::from(to) > last) {
@@ -434,6 +443,7 @@ async fn delete_front(
         trim.weighed_to = None;
         trim.weight = 0;
     }
+
     if kept.newest {
         writes.extend(compaction::keep_newest(snapshot, keys, names, leaving, trim).await?);
     } else {

@@ -97,6 +97,7 @@ impl Forward<'_> {
         if whole.is_some() && !may_ask_for_stream(&call.headers) {
             call.timeouts = call.timeouts.announced();
         }
+
         let timeouts = call.timeouts;
         let sent = self.send(call).await;
         // If the gateway has ended the body, that is the cause of the failure.
@@ -163,10 +164,12 @@ impl Forward<'_> {
             body: body::empty(),
             ..call
         };
+
         let reply = self.send(call).await?;
         if !is_refusal_of_head(&again.method, &reply) {
             return Ok(reply);
         }
+
         // It may hold the app's only place for a call.
         drop(reply);
         again.body = same_body();
@@ -231,6 +234,7 @@ impl Forward<'_> {
         let protocol = HeaderValue::from_static("websocket");
         let mut headers = std::mem::take(&mut self.head.headers);
         headers.insert(marks::UPGRADE, protocol.clone());
+
         let (mut received, frames) = later_body();
         let wait = [self.rule.spec.backend_timeout, self.rule.spec.timeout]
             .into_iter()

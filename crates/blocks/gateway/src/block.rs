@@ -88,6 +88,7 @@ impl Lifecycle for GatewayBlock {
                 };
                 drop(host.world.spawn("keys and certificates", Box::pin(following)));
             }
+
             host.metrics.note_gateway();
             gateway.serve(host, previous.as_ref(), (serving, stop));
             gateway.tls.keep_renewed(host, stop);

@@ -65,6 +65,7 @@ impl Shortened {
         {
             return None;
         }
+
         let claims = identity.claims.as_object()?.clone().into_iter();
         let (kept, omitted): (serde_json::Map<_, _>, _) = claims.partition(|(name, value)| {
             name == "sub" || value.to_string().len() <= CLAIM_BYTES_KEPT
@@ -86,6 +87,7 @@ pub(crate) fn is_refusal_of_head(method: &http::Method, reply: &Reply) -> bool {
             .get(header::CONTENT_TYPE)
             .is_some_and(|media_type| !media_type.as_bytes().starts_with(b"text/"))
     };
+
     // gRPC's C core has no code of its own for this.
     let text =
         |name| reply.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -130,6 +130,7 @@ pub(crate) fn admit(
             || begins_with_any(name, &OF_NOBODY)
             || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
     });
+
     let mut address = client.address;
     let mut chain = String::new();
     for value in headers.get_all(FOR) {
@@ -142,6 +143,7 @@ pub(crate) fn admit(
         );
         chain.push_str(", ");
     }
+
     for hop in chain.rsplit(',').map(str::trim).filter(|hop| !hop.is_empty()) {
         let hop = hop
             .parse::<IpAddr>()
@@ -156,6 +158,7 @@ pub(crate) fn admit(
             _ => break,
         }
     }
+
     let chain = if chain.is_empty() {
         client.address_text.clone()
     } else {
@@ -165,6 +168,7 @@ pub(crate) fn admit(
     headers.reserve(ADDED_HEADERS);
     headers.insert(FOR, chain);
     headers.entry(HOST).or_insert_with(|| authority.clone());
+
     let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
     Sender {
         address,

@@ -37,6 +37,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
             .header(header::ALLOW, "GET, HEAD");
         return Err(Refusal { status: StatusCode::METHOD_NOT_ALLOWED, ..refusal });
     }
+
     let params: BTreeMap<_, _> = found
         .params
         .iter()
@@ -46,6 +47,7 @@ fn request(composition: &Composition, forward: &Forward<'_>) -> Result<Json, Ref
     for (name, value) in Query(forward.head.uri.query().unwrap_or_default()).pairs() {
         query.entry(name).and_modify(|values| values.push(',')).or_default().push_str(&value);
     }
+
     let headers: BTreeMap<_, _> = forward
         .head
         .headers
@@ -69,6 +71,7 @@ pub(crate) async fn answer(
     };
     remove_headers(&mut forward.head.headers, |name| is_of_whole(name.as_str()));
     forward.head.headers.insert(header::ACCEPT, HeaderValue::from_static(names::JSON));
+
     let time =
         forward.rule.spec.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(RESPOND_WITHIN);
     let deadline = Deadline::after(&*forward.host.world, time);
@@ -82,6 +85,7 @@ pub(crate) async fn answer(
             .into(),
         )
     };
+
     let mut waiting = composition.spec.parts.iter().collect::<Vec<_>>();
     let mut running = FuturesUnordered::new();
     let mut parts = BTreeMap::new();
@@ -97,6 +101,7 @@ pub(crate) async fn answer(
                 .ok();
             running.push(async move { (part, get(forward, part, target, deadline).await) });
         }
+
         let Some((part, result)) = running.next().await else { break };
         let value = match result {
             Ok(value) => value,
@@ -108,6 +113,7 @@ pub(crate) async fn answer(
         };
         parts.insert(part.name.clone(), value);
     }
+
     let result = match &composition.spec.result {
         Some(result) => result.value(&scope(&parts)).map_err(|why| {
             tracing::warn!(
@@ -121,6 +127,7 @@ pub(crate) async fn answer(
     };
     let mut reply = Reply::new(body::full(result.to_string()));
     reply.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+
     // Its parts may be private. A route can replace this.
     reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     missing.sort_unstable();
@@ -146,6 +153,7 @@ async fn get(
             format!("the request lacks a value that the part {} needs", part.name),
         )
     };
+
     let target = target.ok_or_else(|| if part.after.is_empty() { lacking() } else { bad() })?;
     let (path, query) =
         target.split_once('?').map_or((&*target, None), |(path, query)| (path, Some(query)));
@@ -157,6 +165,7 @@ async fn get(
         .backend_timeout
         .filter(|timeout| !timeout.is_zero())
         .map_or(timeouts, |timeout| timeouts.always_respond_within(timeout).announced());
+
     let whole = forward.call(forward.head.headers.clone(), body::empty());
     let call = OutsideCall {
         backend: &part.app,
@@ -167,6 +176,7 @@ async fn get(
         timeouts,
         ..whole
     };
+
     let reply = Box::pin(forward.send_or_shorten(call, body::empty)).await.map_err(|refusal| {
         if refusal.status == StatusCode::GATEWAY_TIMEOUT {
             failed(part, refusal.status)

@@ -58,6 +58,7 @@ impl Wishes {
         if request.contains_key(header::RANGE) {
             return wishes;
         }
+
         for (_, value) in request
             .iter_mut()
             .filter(|(name, _)| [header::IF_MATCH, header::IF_NONE_MATCH].contains(name))
@@ -96,6 +97,7 @@ fn applies(settings: &Compression, headers: &HeaderMap) -> bool {
         media.starts_with("text/") || TEXT_ENDINGS.iter().any(|ending| media.ends_with(ending));
     let is_wanted =
         if settings.types.is_empty() { is_text } else { settings.types.iter().any(is_listed) };
+
     // A stream of events would hold its encoder for hours, and gRPC has its own compression.
     let is_message_stream = media == "text/event-stream" || media.starts_with("application/grpc");
     let is_fixed =
@@ -117,6 +119,7 @@ pub(crate) fn apply(settings: &Compression, wishes: Wishes, reply: &mut Reply) {
     if reply.status() == StatusCode::NOT_MODIFIED && wishes.has_gzip_tag {
         mark_tag(reply.headers_mut());
     }
+
     let is_small = reply.body().is_end_stream()
         || reply.body().size_hint().upper().is_some_and(|length| length < settings.min_bytes);
     if !wishes.accepts_gzip
@@ -125,12 +128,14 @@ pub(crate) fn apply(settings: &Compression, wishes: Wishes, reply: &mut Reply) {
     {
         return;
     }
+
     let Ok(permit) = ENCODERS.try_acquire() else { return };
     let headers = reply.headers_mut();
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::ACCEPT_RANGES);
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     mark_tag(headers);
+
     let plain = std::mem::take(reply.body_mut());
     *reply.body_mut() = Body::new(Gzip {
         plain,

@@ -50,6 +50,7 @@ pub(crate) fn watch(host: &Host, backend: &str, body: &mut Body) {
     if body.size_hint().upper().is_some_and(|length| length <= REPLAY_BYTES_MAX as u64) {
         return;
     }
+
     let state = Mutex::new(State {
         body: Some(std::mem::take(body)),
         unread_since: Some(host.world.mono()),
@@ -70,10 +71,12 @@ pub(crate) fn end_stalled(host: &Host) {
             by_backend.entry(&download.backend).or_default().push((since, download));
         }
     }
+
     for (backend, mut unread) in by_backend {
         let is_endpoint =
             host.components.load().endpoints.iter().any(|endpoint| endpoint == backend);
         unread.sort_by_key(|(since, _)| *since);
+
         let waiting_max = if is_endpoint { OF_ENDPOINT_MAX } else { OF_APP_MAX };
         unread.truncate(unread.len().saturating_sub(waiting_max));
         unread.retain(|(since, _)| host.world.mono().since(*since) >= STALLED_AFTER);
@@ -84,6 +87,7 @@ pub(crate) fn end_stalled(host: &Host) {
                 "responses to slow readers are ended, to leave connections for others"
             );
         }
+
         for (_, download) in unread {
             *download.state.lock() = State { body: None, unread_since: None };
         }

@@ -76,6 +76,7 @@ fn listed(
         .map(str::to_owned)
         .chain([path])
         .chain(values);
+
     let weighted = |backend: &Backend| {
         if rule.backends.len() > 1 {
             format!("{} ({})", backend.name, backend.weight)
@@ -83,6 +84,7 @@ fn listed(
             backend.name.clone()
         }
     };
+
     let to =
         rule.spec.filters.redirect.as_ref().map(|redirect| format!("redirect {}", redirect.status));
     let pattern = if pattern.is_empty() {
@@ -150,6 +152,7 @@ fn outcome(
             &path,
             url.query(),
         );
+
         return Ok(answered(format!(
             "{} to {:?}",
             to.status,
@@ -157,6 +160,7 @@ fn outcome(
         )));
     }
     rule.request.apply(&mut headers);
+
     let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
     let start = [
         format!("{method} {path}{query}"),
@@ -239,6 +243,7 @@ impl Table {
             }
             (Some(site), Ok(path)) => (site, path),
         };
+
         let is_grpc = headers
             .get(http::header::CONTENT_TYPE)
             .is_some_and(|media_type| media_type.as_bytes().starts_with(b"application/grpc"));
@@ -250,6 +255,7 @@ impl Table {
             headers: &headers,
             is_grpc,
         };
+
         let chosen = routing::choose(site, &asked, &mut Vec::new(), true)
             .and_then(|entry| routing::refuse_bypass(site, &asked, &path, entry).map(|()| entry));
         let mut rules = Vec::new();
@@ -267,6 +273,7 @@ impl Table {
                 listed(address, site, pattern, entry, verdict)
             }));
         }
+
         let explained = chosen.and_then(|entry| outcome(entry, method, url, &host, path, headers));
         Ok(Explained {
             rules,

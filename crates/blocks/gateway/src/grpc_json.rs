@@ -87,6 +87,7 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
     let named = headers.iter().filter_map(|(name, value)| {
         Some((HeaderName::try_from(name.as_str().strip_prefix(METADATA)?).ok()?, value.clone()))
     });
+
     // A client must not reach in this way what it may not send.
     let named: Vec<_> = named
         .filter(|(name, _)| !is_withheld(name, rule, backend) && !headers.contains_key(name))
@@ -95,6 +96,7 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
     outrigger_calls::strip_hop_by_hop(&mut headers);
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     remove_headers(&mut headers, |name| is_protocol(name) || !name.as_str().bytes().all(is_legal));
+
     let is_base64 = |value: &HeaderValue| {
         value.to_str().is_ok_and(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).is_ok())
     };
@@ -103,6 +105,7 @@ fn metadata(mut headers: HeaderMap, rule: &Rule, backend: &Backend) -> Result<He
     {
         return Err(Status::new(INVALID_ARGUMENT, format!("the metadata {name} is not in Base64")));
     }
+
     headers.extend(
         [(header::CONTENT_TYPE, "application/grpc"), (header::TE, "trailers")]
             .map(|(name, value)| (name, HeaderValue::from_static(value))),
@@ -123,6 +126,7 @@ pub(crate) async fn answer(
         forward.head.uri.query().unwrap_or_default(),
         &content,
     );
+
     let headers =
         metadata(std::mem::take(&mut forward.head.headers), forward.rule, forward.backend);
     let (call, headers) = match call.and_then(|call| Ok((call, headers?))) {
@@ -141,6 +145,7 @@ pub(crate) async fn answer(
         timeouts,
         ..forward.call(headers, message)
     };
+
     let same_body = || body::full(call.message.clone());
     let (head, body) = forward.send_or_shorten(sent, same_body).await?.into_parts();
     if head.status != StatusCode::OK && !head.headers.contains_key(GRPC_STATUS) {
@@ -148,6 +153,7 @@ pub(crate) async fn answer(
         let content = if call.is_stream { status.line() } else { status.json() };
         return Ok(json(status.http(), body::full(content)));
     }
+
     let mut shown = prefixed(METADATA, &head.headers);
     let is_stream = call.is_stream;
     let mut messages = Messages { call, body, ending: head.headers };

@@ -123,6 +123,7 @@ impl Keys {
             }
             Ok::<_, TransactError<StoreFault>>(true)
         };
+
         let (is_replaced, _) =
             self.space.transact(deadline, body).await.map_err(TransactError::into_error)?;
         Ok(is_replaced)

@@ -98,6 +98,7 @@ impl Entry {
             }
             .to_owned();
         }
+
         let headers = spec
             .headers
             .iter()
@@ -141,6 +142,7 @@ impl Entry {
         if method.is_some_and(|method| method != asked.method) {
             return Some(Mismatch::Method);
         }
+
         for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
             let values: Vec<_> = asked
                 .headers
@@ -152,6 +154,7 @@ impl Entry {
                 return Some(Mismatch::Header(&wanted.name));
             }
         }
+
         let value = |name: &str| {
             Query(asked.query).pairs().find(|(key, _)| key == name).map(|(_, value)| value)
         };

@@ -63,6 +63,7 @@ pub(crate) fn served(host: &Host, served: Served<'_>) {
         .of(app, [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()])
         .add(1);
     families.latency.of(app, [label]).observe(took);
+
     let method = head.method.as_str();
     let path = head.uri.path();
     if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
@@ -83,6 +84,7 @@ pub(crate) fn served(host: &Host, served: Served<'_>) {
             "gateway called"
         );
     }
+
     if trace.context.sampled {
         let status_code = AttributeValue::Number(status.as_u16().into());
         host.telemetry.span(FinishedSpan {

@@ -44,6 +44,7 @@ pub(crate) fn start(original: &Forward<'_>, head: &Parts, content: &mut Body) {
         };
         let bytes_max =
             if is_grpc { rule.own_body_bytes_max() } else { Some(rule.body_bytes_max(host)) };
+
         // A body that is too large is still read to its end, to be discarded.
         let body = Body::new(Limited::new(copy_of(content), bytes_max.unwrap_or(usize::MAX)));
         let host = Arc::clone(host);
@@ -54,6 +55,7 @@ pub(crate) fn start(original: &Forward<'_>, head: &Parts, content: &mut Body) {
         let path = original.path.clone();
         let Parts { method, uri, mut headers, .. } = head.clone();
         headers.insert(MIRROR, HeaderValue::from_static("1"));
+
         let sending = async move {
             let deadline = Deadline::after(&*host.world, RESPOND_WITHIN);
             let call = OutsideCall {
@@ -68,6 +70,7 @@ pub(crate) fn start(original: &Forward<'_>, head: &Parts, content: &mut Body) {
                 body,
                 timeouts: Timeouts::until(deadline).end_by(deadline),
             };
+
             let reply = call.send(&host, &trace).await;
             metrics::mirrored(&host, &route, if reply.is_ok() { "sent" } else { "failed" });
             if let Ok(mut reply) = reply {

@@ -97,6 +97,7 @@ impl Gateway {
                 )
                 .help("name the addresses of the load balancer with --trusted-proxies"));
             }
+
             let port = match previous.and_then(|gateway| gateway.ports.get(address)) {
                 Some(port) => Arc::clone(port),
                 None => bind(*address).map_err(|why| {
@@ -143,12 +144,14 @@ impl Gateway {
         for (_, port) in gone {
             port.stop.cancel();
         }
+
         for (address, port) in &self.ports {
             let Some(listener) = port.listener.lock().take() else {
                 continue;
             };
             let scheme = if self.tls.config(address).is_some() { "https" } else { "http" };
             tracing::info!(target: "outrigger::notice", "the gateway listens at {scheme}://{address}");
+
             let requests = Arc::new(Served { host: Arc::clone(host), address: *address });
             let stop_port = port.stop.clone();
             let stop_gateway = stop.clone();

@@ -60,6 +60,7 @@ impl Refusal {
             _ if error.nothing_sent() => (&codes::UNAVAILABLE, "the backend is not available"),
             _ => (&codes::BACKEND, "the backend has not answered"),
         };
+
         let headers =
             error.advice().into_iter().filter(|(name, _)| name == header::RETRY_AFTER).collect();
         Self { headers, ..Self::new(entry, detail) }

@@ -101,6 +101,7 @@ fn refuse_ways_around_certificates(
                     declared.gateway.is_some_and(|gateway| gateway.head.name == parent.gateway)
                 })
         };
+
         let (guarded, open): (Vec<_>, Vec<_>) =
             listeners.iter().filter(is_implied).partition(|declared| {
                 declared
@@ -148,6 +149,7 @@ impl Table {
                     format!("there are two of the kind {kind} called {name}"),
                 ));
             }
+
             match spec {
                 Spec::Policy(spec) => {
                     let old = previous.and_then(|table| table.named.policies.get(&name));
@@ -162,6 +164,7 @@ impl Table {
                 Spec::Gateway(_) | Spec::Route(_) => {}
             }
         }
+
         // Rules need to know the policies, and whether a listener asks for client certificates.
         let listeners = table.listeners(resources, fallback)?;
         let mut routes = Vec::new();
@@ -172,6 +175,7 @@ impl Table {
             }
         }
         refuse_ways_around_certificates(&listeners, &routes)?;
+
         let mut unused: BTreeSet<_> =
             routes.iter().map(|route| &route.resource.head.name).collect();
         for DeclaredListener { gateway, listener, options } in listeners {
@@ -189,6 +193,7 @@ impl Table {
                 )
             })?;
         }
+
         table.notices.extend(unused.iter().map(|name| {
             format!("the route {name} has no effect: no listener fits its parentRefs and hostnames")
         }));
@@ -215,6 +220,7 @@ impl Table {
                 DeclaredListener { gateway: Some(resource), listener: listener.clone(), options }
             }));
         }
+
         if listeners.is_empty() {
             let listener = Listener {
                 name: String::new(),
@@ -229,6 +235,7 @@ impl Table {
                 options: ListenerOptions::default(),
             });
         }
+
         let has_http =
             listeners.iter().any(|declared| !is_secure(&declared.listener, &declared.options));
         let with_acme = listeners.iter().find(|declared| declared.options.acme.is_some());
@@ -253,6 +260,7 @@ impl Table {
         self.services
             .add(&resolved, &context.outbound, previous.map(|table| &table.services))
             .map_err(|why| refused(&resource.origin, why))?;
+
         let mut entries = Vec::new();
         for (at, spec) in route.rules.iter().enumerate() {
             let order = (resource.head.name.clone(), at);
@@ -277,6 +285,7 @@ impl Table {
             if sites.values().any(|other| other.is_secure() != site.is_secure()) {
                 return Err(PortConflict::Schemes { port: *port });
             }
+
             let has_other_clients = |other: &Arc<Site>| {
                 other.options.client_validation != site.options.client_validation
                     || other.options.has_proxy_protocol != site.options.has_proxy_protocol
@@ -284,6 +293,7 @@ impl Table {
             if sites.values().any(has_other_clients) {
                 return Err(PortConflict::Clients { port: *port });
             }
+
             if let Some(other) = sites.insert(pattern(hostname).to_owned(), Arc::clone(site)) {
                 return Err(PortConflict::SameHost {
                     first: other.listener.name.clone(),
@@ -349,6 +359,7 @@ impl Site {
             {
                 continue;
             }
+
             let is_attached = gateway.is_none_or(|name| {
                 route.parents.is_empty()
                     || route.parents.iter().any(|parent| {
@@ -363,6 +374,7 @@ impl Site {
             if !is_attached {
                 continue;
             }
+
             let mut served: BTreeSet<_> =
                 route.hostnames.iter().map(|hostname| pattern(hostname)).collect();
             if route.hostnames.is_empty() {

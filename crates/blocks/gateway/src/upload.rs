@@ -186,6 +186,7 @@ impl http_body::Body for Guarded {
         if let Some(refusal) = this.ending.get() {
             return this.end(refusal.clone());
         }
+
         let refusal = match Pin::new(&mut this.body).poll_frame(cx) {
             Poll::Pending => {
                 let due = this.waits_since.get_or_insert(now).plus(this.allowed);

@@ -60,6 +60,7 @@ fn problems(slo: SloStatus) -> Vec<ListedProblem> {
         let problem = new(severity, "slo-alert", format!("the SLO {name} is at risk"), alert.since);
         problem.cause(alert.reason + &last.unwrap_or_default())
     });
+
     let webhook = webhook_failure.map(|failure| {
         let what = format!("the alerts of the SLO {name} do not reach its webhook");
         new(Severity::Warning, "webhook-failing", what, Some(failure.time)).cause(failure.cause)
@@ -112,6 +113,7 @@ impl Lifecycle for InsightBlock {
             if !hosts.iter().any(|served| served.as_ptr() == Arc::as_ptr(host)) {
                 hosts.push(Arc::downgrade(host));
             }
+
             running.get_or_insert_with(|| {
                 let stop = CancellationToken::new();
                 let running =

@@ -46,10 +46,12 @@ impl Counts {
         if other.total() > 0 {
             self.note_shortest(other.shortest_us);
         }
+
         let earlier = if other.failed_in_a_row == other.total() { self.failed_in_a_row } else { 0 };
         if earlier == 0 {
             self.failing_since_ms = other.failing_since_ms;
         }
+
         self.failed_in_a_row = earlier + other.failed_in_a_row;
         add_histogram(&mut self.ok, &other.ok);
         add_histogram(&mut self.degraded, &other.degraded);
@@ -90,6 +92,7 @@ impl Counts {
         let mut all = self.ok.clone();
         add_histogram(&mut all, &self.degraded);
         add_histogram(&mut all, &self.failed);
+
         let mut rank = share * self.total() as f64;
         for (bucket, count) in all.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;
@@ -142,6 +145,7 @@ pub(crate) fn push_without_ids(out: &mut String, path: &str, is_path: bool) {
     if !path.bytes().any(|byte| byte.is_ascii_digit()) {
         return out.push_str(path);
     }
+
     for segment in path.split_inclusive('/') {
         let name = segment.trim_end_matches('/');
         let name = if is_path { without_suffix(name) } else { name };

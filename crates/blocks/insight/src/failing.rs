@@ -34,6 +34,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
     if long.is_empty() {
         return Ok(Vec::new());
     }
+
     let (mut recent, totals) =
         sums(&*snapshot, apps, MINUTES, now_ms.saturating_sub(WINDOW_MS)).await?;
     recent.extend(scattered(&recent, &totals));
@@ -44,6 +45,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             long.insert(name.clone(), counts.clone());
         }
     }
+
     let degraded: Vec<_> = recent.iter().filter_map(|edge| degraded(edge, now_ms)).collect();
     let failing = long.iter().filter_map(|(key @ (app, kind, target, operation), long)| {
         let recent = recent.remove(key).unwrap_or_default();
@@ -53,6 +55,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
         let in_a_row = long.failed_in_a_row;
         let quiet_ms = now_ms.saturating_sub(last.time_ms);
         let usual_pause_ms = last.time_ms.saturating_sub(long.failing_since_ms) / in_a_row.max(1);
+
         // Where failures and successes alternate, a few failures in a row are chance.
         let is_down = in_a_row >= failed.saturating_sub(in_a_row).clamp(FAILURES_MIN, 100);
         let (severity, how, since_ms, figures) =
@@ -68,6 +71,7 @@ pub(crate) async fn problems(space: &Space, apps: &Apps) -> Result<Vec<ListedPro
             } else {
                 return None;
             };
+
         let what = format!("{}, which {how}", title(app, *kind, target, operation));
         let problem = ListedProblem::new(severity, "edge-failing", app, what)
             .since(Wall(since_ms))
@@ -87,6 +91,7 @@ fn scattered(recent: &Sums, totals: &BTreeMap<Name, u64>) -> Sums {
             sums.entry(whole(app, *kind, target)).or_default().merge(counts);
         }
     }
+
     for (name, sum) in &mut sums {
         let total = totals.get(name).copied().unwrap_or_default();
         sum.ok = vec![total.saturating_sub(bad(sum))];

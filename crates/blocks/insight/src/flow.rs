@@ -21,6 +21,7 @@ pub(crate) fn of(edges: &[(StorageName, Edge)], traces: &[Trace]) -> Vec<EventFl
             if span.kind != EdgeKind::Publish {
                 return;
             }
+
             let certain =
                 &ancestors[path.iter().rposition(|span| span.is_parent_guessed).unwrap_or(0)..];
             if let Some(handled) = certain.iter().rfind(|span| span.kind == EdgeKind::Delivery) {
@@ -32,6 +33,7 @@ pub(crate) fn of(edges: &[(StorageName, Edge)], traces: &[Trace]) -> Vec<EventFl
             }
         });
     }
+
     let mut events = BTreeMap::<_, EventFlow>::new();
     for (app, edge) in edges
         .iter()

@@ -90,6 +90,7 @@ pub(crate) async fn add(
     if increments.is_empty() {
         return Ok(());
     }
+
     let adding = space.transact(Deadline::after(&**space.world(), TIMEOUT), |tx| async move {
         let erasure = tx.get(&ERASURE, &()).await?;
         let rows = rows_of(increments, erasure.map(|(erasure, _)| erasure.time_ms), objectives);
@@ -179,11 +180,13 @@ pub(crate) async fn trim(space: &Space, bytes_max: u64) -> Result<(), StoreFault
                 );
             }
         }
+
         if !writes.is_empty() {
             space.write_making_room(writes).await?;
         }
         Ok(())
     };
+
     let world = &**space.world();
     within(world, Deadline::after(world, TIMEOUT), Box::pin(trimming))
         .await

@@ -69,6 +69,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
         if edges.len() >= OPERATIONS_MAX && !places.contains_key(&name) {
             name.operation = naming.template(edge).unwrap_or(name.operation);
         }
+
         let fits = |name: &EdgeName, limit| {
             places.contains_key(name)
                 || edges.len() < limit
@@ -81,6 +82,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
                 name.target = OTHER.to_owned();
             }
         }
+
         let is_partial =
             name.operation != OTHER && (edge.is_partial || !fits(&name, OPERATIONS_MAX));
         let place =
@@ -93,6 +95,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
                 });
                 edges.len() - 1
             });
+
         let merged = &mut edges[place];
         // For an SLO that is new, the edge begins again: from here on it has every operation.
         if merged.is_partial && naming.keeps(0, merged.kind(), &merged.target, &merged.operation) {
@@ -103,6 +106,7 @@ pub(crate) fn merge_edges(edges: &mut Vec<Edge>, more: &[Edge], naming: Naming<'
         merged.is_partial |= is_partial;
         merged.merge(edge);
     }
+
     if !unnamed.is_empty() {
         merge_edges(edges, &unnamed, naming);
     }

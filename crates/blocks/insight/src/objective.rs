@@ -69,6 +69,7 @@ impl Objective {
         if name.is_empty() || name.len() > 100 || !name.bytes().all(is_plain) {
             return Err(SloError::Name(name.to_owned()));
         }
+
         let (kind, app, target, operation) = match (&spec.calls, &spec.events, &spec.workflow) {
             (Some(calls), None, None) => {
                 let from = calls.from.as_deref().map(app_name).transpose()?;
@@ -90,6 +91,7 @@ impl Objective {
             }
             _ => return Err(SloError::Subject),
         };
+
         let is_degraded_bad = match spec.degraded.as_deref().map(str::to_ascii_lowercase).as_deref()
         {
             None | Some("good") => false,
@@ -100,6 +102,7 @@ impl Objective {
         if spec.webhook.as_deref().is_some_and(has_login) {
             return Err(SloError::WebhookLogin);
         }
+
         let webhook = spec.webhook.as_deref().map(|url| ServiceUrl::parse(url.trim())).transpose();
         Ok(Self {
             name: name.to_owned(),
@@ -172,6 +175,7 @@ fn is_operation(kind: EdgeKind, named: &str, counted: &str) -> bool {
         // Events of the default type are counted without one.
         return named == counted || named == names::EVENT_TYPE && counted.is_empty();
     }
+
     let [named, counted] = [named, counted]
         .map(|whole| whole.strip_suffix('/').filter(|rest| rest.contains('/')).unwrap_or(whole));
     let has_rest = named.ends_with("...}");
@@ -224,6 +228,7 @@ fn call_name(written: &str) -> String {
         };
         path.trim().trim_start_matches('/').split('/').map(segment).collect::<String>()
     };
+
     match written.trim().split_once(' ').filter(|(method, _)| !method.contains('/')) {
         Some((method, rest)) => format!("{} {}", method.to_ascii_uppercase(), path(rest)),
         None => path(written),

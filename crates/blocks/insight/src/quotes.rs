@@ -19,6 +19,7 @@ pub(crate) async fn erase(space: &Space) -> Result<(), StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let objectives = objectives(&*snapshot).await?;
     drop(snapshot);
+
     // Every commit of counts reads this row. So it either comes before the scan, or erases its own quotes.
     let value = Erasure { time_ms: space.now().0 }.encode_record();
     space
@@ -45,6 +46,7 @@ pub(crate) fn erased(
         if edge.counts.first_ms <= until_ms {
             erase_edge(&mut edge, app, objectives);
         }
+
         let is_same = |existing: &&mut Edge| {
             existing.kind == edge.kind
                 && existing.target == edge.target
@@ -67,6 +69,7 @@ fn erase_edge(edge: &mut Edge, app: &StorageName, objectives: &[Objective]) {
     for example in examples.into_iter().flatten().filter(|example| !example.cause.is_empty()) {
         ERASED.clone_into(&mut example.cause);
     }
+
     // The other kinds have operations that are written in code, such as the type of an event.
     if !matches!(edge.kind(), EdgeKind::Call | EdgeKind::Job) {
         return;

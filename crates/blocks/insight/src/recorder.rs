@@ -126,6 +126,7 @@ impl Recorder {
                 next_read = world.mono().plus(OBJECTIVES_INTERVAL);
                 self.read_objectives().await;
             }
+
             // Counts are collected just after an even second, so that they belong to one interval of the history.
             world.sleep(Duration::from_millis(TICK_MS - self.space.now().0 % TICK_MS + 1)).await;
             let is_idle = !self.collect(self.space.now().0.saturating_sub(TICK_MS / 2));
@@ -189,6 +190,7 @@ impl Recorder {
                 has_counts = true;
             }
         }
+
         while unwritten.values().map(Vec::len).sum::<usize>() > UNWRITTEN_EDGES_MAX {
             self.count_dropped(unwritten.pop_first().iter().map(|(_, edges)| edges));
         }
@@ -200,6 +202,7 @@ impl Recorder {
         let _writing = self.writing.lock().await;
         let mut increments = std::mem::take(&mut *self.unwritten.lock());
         absent_callees::attribute(&self.space, &mut increments).await;
+
         let objectives = &self.objectives();
         let Err(error) = history::add(&self.space, &increments, objectives).await else {
             return true;
@@ -248,6 +251,7 @@ impl AppObserver {
         push_target(&mut target, observed);
         push_operation(&mut path, &with_path);
         push_operation(&mut pattern, observed);
+
         let misses = |slo: &Objective| {
             let watches =
                 |operation| slo.watches(&self.counter.app, observed.kind, &target, operation);
@@ -275,10 +279,12 @@ impl Observer for AppObserver {
         if let Some(ring) = ring {
             recorder.spans.push(ring, span(&counter.app, observed, recorder.now_us()));
         }
+
         let CountedEdges { by_key: edges, key_buffer: key } = &mut *counter.edges.lock();
         if edges.is_empty() {
             recorder.observed.notify_one();
         }
+
         // Beyond the limits, first the operation and then the target lose their names.
         let mut names = *observed;
         let named_max = if matches!(observed.outcome, Outcome::Ok) {
@@ -296,6 +302,7 @@ impl Observer for AppObserver {
             if let Some(edge) = edges.get_mut(key.as_str()) {
                 return count(edge, observed, ring.is_some(), &recorder.space);
             }
+
             let target = &key[1..split];
             let operation = &key[split + 1..];
             let is_watched = || {
@@ -372,10 +379,12 @@ fn count(edge: &mut Edge, observed: &Observation<'_>, has_span: bool, space: &Sp
         counts.failing_since_ms = space.now().0;
     }
     counts.failed_in_a_row = if has_failed { counts.failed_in_a_row + count } else { 0 };
+
     // An event is handled when it is acknowledged, so its latency includes its wait.
     let is_ok = matches!(observed.outcome, Outcome::Ok);
     let latency = if is_ok { observed.took.saturating_add(observed.waited) } else { observed.took };
     counts.note_shortest(whole_micros(latency));
+
     let histogram = match observed.outcome {
         Outcome::Ok => &mut counts.ok,
         Outcome::Degraded(_) => {
@@ -399,11 +408,13 @@ fn count(edge: &mut Edge, observed: &Observation<'_>, has_span: bool, space: &Sp
     if !observed.continues_trace {
         counts.untraced += count;
     }
+
     if observed.kind == EdgeKind::Call {
         counts.retries += u64::from(observed.attempts.saturating_sub(1));
         counts.untimed += u64::from(observed.call.has_no_timeout);
         counts.unresolved += u64::from(observed.call.is_namespace_guessed);
     }
+
     if observed.call.was_resent_unsafely {
         counts.resent += 1;
         counts.last_resent = Some(example());

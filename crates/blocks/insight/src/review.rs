@@ -103,6 +103,7 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             callers.entry(app).or_default().insert(&span.app);
         }
     }
+
     let mut chains: Vec<Vec<Span>> = Vec::new();
     trace.for_each_path(|path| {
         let mut chain: Vec<Span> = path
@@ -111,6 +112,7 @@ fn chains(trace: &Trace, findings: &mut Findings) {
             .take_while(|span| span.kind == EdgeKind::Call)
             .map(|span| (*span).clone())
             .collect();
+
         // Which of several requests a call belongs to matters only if these came from different apps.
         let is_ambiguous = |span: &Span| {
             span.is_parent_guessed && callers.get(&*span.app).is_some_and(|apps| apps.len() > 1)
@@ -118,6 +120,7 @@ fn chains(trace: &Trace, findings: &mut Findings) {
         chain.truncate(chain.iter().position(is_ambiguous).map_or(usize::MAX, |at| at + 1));
         let returned = chain.windows(2).position(|pair| !waits_for(&pair[1], &pair[0]));
         chain.truncate(returned.map_or(usize::MAX, |at| at + 1));
+
         // A client outside reaches an app through that app's own runtime.
         chain.pop_if(|first| first.app == first.target && first.depth == 0);
         chain.reverse();
@@ -149,6 +152,7 @@ fn chains(trace: &Trace, findings: &mut Findings) {
                 &trace.id,
             );
         }
+
         let attempts: Vec<u32> = chain
             .iter()
             .map(|call| call.unchecked_attempts)
@@ -213,6 +217,7 @@ fn shared_stores(edges: &[(StorageName, Edge)], findings: &mut Findings) {
             *users.entry((store, prefix)).or_default().entry(app.as_str()).or_default() |= writes;
         }
     }
+
     for ((store, prefix), apps) in users.into_iter().filter(|(_, apps)| apps.len() > 1) {
         let keys = if prefix.is_empty() {
             "without a key prefix".to_owned()
@@ -241,6 +246,7 @@ fn calls(edges: &[(StorageName, Edge)], findings: &mut Findings) {
     for (app, _) in edges.iter().filter(|(_, edge)| edge.kind() == EdgeKind::Activity) {
         served.remove(app.as_str());
     }
+
     let mut untimed = BTreeMap::<_, u64>::new();
     let mut traced = BTreeMap::<_, (u64, u64)>::new();
     for (app, Edge { target, operation, counts, .. }) in
@@ -259,6 +265,7 @@ fn calls(edges: &[(StorageName, Edge)], findings: &mut Findings) {
         *total += counts.total();
         *untraced += counts.untraced;
     }
+
     for ((app, target), count) in untimed.into_iter().filter(|(_, count)| *count > 0) {
         findings.add(
             "no-timeout",

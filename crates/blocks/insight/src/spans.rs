@@ -41,6 +41,7 @@ impl Spans {
             notable.fetch_add(1, Relaxed);
             return Some(Ring::Notable);
         }
+
         let thinning = self.thinning.load(Relaxed);
         if rank(trace_id) < thinning {
             return None;

@@ -17,6 +17,7 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
     spans.sort_by_key(|span| (span.start_us, std::cmp::Reverse(span.duration_us)));
     let is_cut = spans.len() >= SPANS_MAX;
     spans.truncate(SPANS_MAX);
+
     let mut parents = vec![None; spans.len()];
     let mut guessed = vec![false; spans.len()];
     for (index, span) in spans.iter().enumerate() {
@@ -31,12 +32,14 @@ pub(crate) fn nested(id: String, mut spans: Vec<Span>) -> Trace {
         fits.sort_unstable();
         let mut fits = fits.into_iter().filter(|(_, at)| !is_below(*at, index));
         let parent = fits.next().map(|(_, at)| at);
+
         // A request that waits for the parent is no rival.
         let mut rivals =
             fits.take_while(|(distance, _)| !distance.outlasts && distance.outside_us == 0);
         guessed[index] = parent.is_some_and(|parent| rivals.any(|(_, at)| !is_below(parent, at)));
         parents[index] = parent;
     }
+
     let mut children = vec![Vec::new(); spans.len() + 1];
     for (index, parent) in parents.iter().enumerate().rev() {
         children[parent.unwrap_or(spans.len())].push(index);
@@ -89,6 +92,7 @@ fn distance(parent: &Span, span: &Span) -> Option<Distance> {
     };
     let early = parent.start_us.saturating_sub(span.start_us);
     let late = span.start_us.saturating_sub(parent.start_us + parent.duration_us);
+
     // A request that its parent waits for is the shorter one, whatever the clocks of two hosts say.
     let outlasts = span.duration_us > parent.duration_us
         && !matches!(span.kind, EdgeKind::Workflow | EdgeKind::Delivery);

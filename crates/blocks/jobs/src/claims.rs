@@ -58,6 +58,7 @@ impl Jobs {
                 if !may_claim && !is_repeat {
                     break;
                 }
+
                 let job = jobs.try_next().await?.flatten();
                 bytes += job.as_ref().map_or(0, Job::encoded_len);
                 let job = match job {
@@ -80,6 +81,7 @@ impl Jobs {
                         None
                     }
                 };
+
                 if let Some(job) = job
                     && job.claim.is_some()
                 {
@@ -125,6 +127,7 @@ impl Jobs {
                 return Err(CallFailure::Withdrawn);
             }
         }
+
         let now = world.wall();
         let is_late = job.has_expired(now.0) || job.is_skipped(now.0);
         if is_late { Err(CallFailure::Withdrawn) } else { Ok(now) }

@@ -119,10 +119,12 @@ impl Job {
                 Some(next.ok_or_else(|| refused("it has no occurrence in the future".into()))?)
             }
         };
+
         let next = new.due.or(first).ok_or(JobError::Never)?;
         if new.due.zip(new.ends).is_some_and(|(due, ends)| due > ends) {
             return Err(JobError::EndsTooEarly);
         }
+
         // 0 is stored for no end.
         let ends_ms = new.ends.map(|ends| ends.0.max(1));
         Ok(Self {
@@ -189,6 +191,7 @@ impl Jobs {
                 // Apps overwrite their jobs when they start, and a deploy must not end an operator's pause.
                 steering.controls = self.steering(&tx, name).await?.controls;
             }
+
             tx.delete(&FAILED, &self.key(name));
             match steering.settle(job.clone(), now) {
                 Some(job) => self.put(&tx, name, &job),
@@ -223,6 +226,7 @@ impl Jobs {
         if let Some(after) = after.filter(|after| *after >= prefix) {
             range = range.after(&JOBS.key(&self.key(after)));
         }
+
         let mut scan = Scan::new(&*snapshot, &JOBS, range);
         let mut jobs = Vec::<(String, Job)>::new();
         let mut bytes = 0;

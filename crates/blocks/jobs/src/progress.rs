@@ -68,6 +68,7 @@ impl Job {
         if self.has_expired(now) {
             return None;
         }
+
         // This host may lack the schedule's time zone. Without a next time the job would end after the call.
         if !self.schedule.is_empty()
             && let Err(why) = Schedule::parse(&self.schedule)
@@ -76,6 +77,7 @@ impl Job {
             let last = Some(LastCall { ended_ms: now, failure, ..LastCall::default() });
             return Some(Self { next_ms: now + UNREADABLE_PAUSE_MS, last, ..self });
         }
+
         if self.is_skipped(now) {
             let skipped = Run { due_ms: self.next_ms, started_ms: now, failures: 0 };
             return Some(Self { next_ms: self.next_run(skipped, self.called)?, ..self });
@@ -109,6 +111,7 @@ impl Job {
                 Some(why.chars().take(REASON_CHARS_MAX).collect())
             }
         };
+
         let attempt = self.current_run().failures.saturating_add(1);
         let earlier = self.last.as_ref().filter(|last| last.failed_in_a_row > 0);
         let (failed_in_a_row, failing_since_ms) = match (&failure, earlier) {
@@ -148,6 +151,7 @@ impl Job {
             let run = Some(Run { failures: attempt, ..run });
             return Some(Self { next_ms: retry_ms, run, ..job });
         }
+
         if Bug::IntervalFromEnd.is_planted() {
             run.due_ms = now.0;
             run.started_ms = now.0;

@@ -59,6 +59,7 @@ impl Job {
         if self.schedule.starts_with("@every") {
             return Some(next);
         }
+
         let stored = Wall(self.next_ms);
         Some(if schedule.after(next).is_some_and(|following| following >= stored) {
             stored

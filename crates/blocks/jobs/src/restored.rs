@@ -21,6 +21,7 @@ async fn restore_steerings(space: &Space) -> Result<(), StoreFault> {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         let rows = Scan::new(&*snapshot, &STEERING, rest.clone()).limit(PAGE).rows().await?;
         drop(snapshot);
+
         let Some(last) = rows.last() else { return Ok(()) };
         rest = rest.after(&last.stored_key);
         for row in rows {

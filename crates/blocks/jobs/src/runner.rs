@@ -111,6 +111,7 @@ impl Jobs {
             tasks: TaskTracker::new(),
             abort: CancellationToken::new(),
         });
+
         let _aborts_when_dropped = runner.abort.clone().drop_guard();
         let mut timers = runner.timers();
         loop {
@@ -124,10 +125,12 @@ impl Jobs {
                 break;
             }
             runner.take_part(&stop.child_token(), &mut timers).await;
+
             let _in_flight = sandbox::InFlight::new(runner.world(), "the start of jobs");
             // If the app is unreachable, another process gets the slot meanwhile.
             unless(&stop, runner.world().sleep(RETRY_DELAY)).await;
         }
+
         runner.tasks.close();
         if !Bug::CancelJobsAtStop.is_planted() {
             runner.tasks.wait().await;
@@ -174,6 +177,7 @@ impl Runner {
             }
             leave.cancel();
         };
+
         // The owner has a task of its own: aborted during a commit, it could leave claims that nobody calls.
         let own = |slot: Slot| {
             let draining = slot.draining.clone();
@@ -201,6 +205,7 @@ impl Runner {
             self.spawn("job session", async move {
                 runner.slots.keep_session(&kept.session, kept.calls.wait()).await;
             });
+
             let recover = async {
                 self.recover(&owner).await;
                 pending().await
@@ -222,6 +227,7 @@ impl Runner {
             by_session.entry(claim.session.clone()).or_default().push((name, claim));
         }
         by_session.remove(&owner.session);
+
         let recoveries = by_session.into_iter().map(|(session, claims)| async move {
             if !Bug::IgnoreJobClaims.is_planted() {
                 self.slots.session_ended(&session).await;
@@ -243,6 +249,7 @@ impl Runner {
         let world = self.world();
         let mut timers = self.timers();
         let mut is_first = true;
+
         // A job that makes up all missed times stays due earlier than any other. After a call, it lets the others pass.
         let mut had_a_turn = BTreeSet::new();
         loop {
@@ -260,6 +267,7 @@ impl Runner {
             };
             let due = unless(&owner.slot.draining, unless(&owner.leave, due)).await;
             let Some(due) = due.flatten() else { return };
+
             let session = owner.session.clone();
             let fence = &owner.slot.fence;
             let claim = Claim { session, id: world.random(), since_ms: world.wall().0 };
@@ -272,6 +280,7 @@ impl Runner {
             if !claimed.iter().any(|(_, job)| job.missed() == Missed::All) {
                 had_a_turn.clear();
             }
+
             for (name, job) in claimed {
                 if job.missed() == Missed::All {
                     had_a_turn.insert(name.clone());
@@ -307,6 +316,7 @@ impl Runner {
             };
             result = self.handler.call(&name, &job, Box::pin(confirm)).await;
         }
+
         let result = self.with_planted_bugs(&job, result).await;
         let attempt = job.run.map_or(0, |run| run.failures).saturating_add(1);
         match &result {
@@ -320,6 +330,7 @@ impl Runner {
                 }
             }
         }
+
         let times = (started, self.world().wall());
         until_done(self.world(), STORE, || self.jobs.finish(&name, &claim, &result, times)).await;
         self.in_flight.send_modify(|in_flight| {

@@ -83,6 +83,7 @@ impl Steering {
             times.extend(times_from(&schedule, second).take(max));
         }
         times.retain(|time| job.lasts_until(time.0));
+
         let is_running = job.claim.is_some() && self.extra_of(job).is_none();
         let left = job.repeats.saturating_sub(job.called).saturating_sub(u32::from(is_running));
         times.truncate(if job.repeats == 0 { max } else { max.min(left as usize) });
@@ -107,6 +108,7 @@ impl Steering {
         let Some(time_ms) = self.extra_of(&job) else {
             return job.after_attempt(result, (started, now));
         };
+
         // An extra call is retried like a job that runs once, and is none of the job's `repeats`.
         let single = Job { schedule: String::new(), ..job.clone() };
         if let Some(retried) = single.after_attempt(result, (started, now)) {
@@ -131,6 +133,7 @@ impl Steering {
         if let Some(own_position) = self.parked_of(&job) {
             job = job.at(own_position);
         }
+
         let is_paused = self.controls.paused().is_some();
         if !is_paused {
             job = self.pass_over(job, now)?;
@@ -138,6 +141,7 @@ impl Steering {
             // Held like other retries, it would stand in the way of the next request.
             self.controls.requested_ms.take_if(|time_ms| failed.time_ms() == Some(*time_ms));
         }
+
         let requested_ms = self.controls.requested_ms;
         let wanted_ms = requested_ms.or(self.controls.backfill_time().map(|time| time.0));
         let extra = wanted_ms.map(|due_ms| {
@@ -145,6 +149,7 @@ impl Steering {
             let begun = begun.filter(|begun| begun.time_ms() == Some(due_ms));
             begun.unwrap_or(Position { next_ms: now.0, run })
         });
+
         // The job's own times come before those of a backfill, and before retries.
         let goes_first = |extra: &Position| {
             if extra.is_retry() {
@@ -154,6 +159,7 @@ impl Steering {
             }
         };
         self.postponed = extra.filter(|extra| extra.is_retry() && !goes_first(extra));
+
         let extra = extra.filter(goes_first);
         self.extra_ms = extra.and_then(Position::time_ms);
         let position = extra.or_else(|| is_paused.then(|| job.paused_position()));

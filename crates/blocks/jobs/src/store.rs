@@ -126,6 +126,7 @@ impl Jobs {
         if job.is_none() {
             steering = Steering::default();
         }
+
         if steering != *stored {
             self.put_steering(tx, name, &steering);
         }

@@ -77,6 +77,7 @@ impl Handler for App {
             }
             self.calls.lock().push((name.to_owned(), self.world.wall().0 / 1_000));
             self.times.lock().push(job.scheduled_time().0 / 1_000);
+
             let result = {
                 let (left, is_final) = &mut *self.fails.lock();
                 let failure = if *is_final { CallFailure::Final } else { CallFailure::Failed };
@@ -207,6 +208,7 @@ async fn failed_calls_follow_the_failure_policy() {
     setup.jobs.add("a", once.clone(), false).await.unwrap();
     setup.pass(20).await;
     assert_eq!(setup.calls(), [5, 6, 7]);
+
     *setup.app.fails.lock() = (9, false);
     let failure_policy = Some(FailurePolicy { retries: Some(0), pause_ms: 0 });
     setup.jobs.add("b", NewJob { failure_policy, ..once.clone() }, false).await.unwrap();
@@ -227,6 +229,7 @@ async fn jobs_are_kept_by_name() {
         jobs.add(name, every("@daily"), false).await.unwrap();
     }
     assert_eq!(jobs.add("a1", every("@daily"), false).await, Err(JobError::Exists("a1".into())));
+
     jobs.add("a1", every("@hourly"), true).await.unwrap();
     assert_eq!(jobs.get("a1").await.unwrap().schedule, "@hourly");
     assert_eq!(jobs.delete_all("a").await, Ok(2));
@@ -235,6 +238,7 @@ async fn jobs_are_kept_by_name() {
     assert_eq!(jobs.add(" ", every("@daily"), false).await, Err(JobError::Name(0)));
     assert_eq!(jobs.delete("").await, Err(JobError::Name(0)));
     assert_eq!(jobs.add("c", NewJob::default(), false).await, Err(JobError::Never));
+
     for schedule in ["now and then", "@every 0s", "0 0 30 2 *", &("1,".repeat(3_000) + "1 * * * *")]
     {
         let wrong = jobs.add("c", every(schedule), false).await;
@@ -253,6 +257,7 @@ async fn a_job_that_is_deleted_replaced_or_expired_is_not_called() {
     for name in ["deleted", "replaced"] {
         setup.jobs.add(name, NewJob { failure_policy, ..every("@every 1s") }, false).await.unwrap();
     }
+
     let ends = Some(Wall((setup.start + 20) * 1_000));
     setup.jobs.add("expired", NewJob { ends, ..every("@every 30s") }, false).await.unwrap();
     setup.pass(10).await;

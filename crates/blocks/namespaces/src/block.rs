@@ -110,6 +110,7 @@ async fn ranges_of(host: &Host, app: AppName<'_>) -> Result<Ranges, StoreFault> 
     if app == host.name() || (is_isolated && app.is_in(&host.namespace)) {
         return Ok(Ranges::Own);
     }
+
     let name = app.namespace();
     if Placement::of(host).borrow().isolation != Isolation::Shared {
         return Err(StoreFault::Unavailable(format!(
@@ -120,6 +121,7 @@ async fn ranges_of(host: &Host, app: AppName<'_>) -> Result<Ranges, StoreFault> 
         let plain = pods::app_namespace(name);
         return Err(StoreFault::Unavailable(format!("ask for {plain}/{} instead", app.id())));
     }
+
     let row = catalog::get(store, name).await?;
     if row.has_left_common_range() {
         let range = row.own_range(name).map_err(|why| StoreFault::Unavailable(why.to_string()))?;

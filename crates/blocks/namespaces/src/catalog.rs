@@ -222,6 +222,7 @@ pub(crate) async fn create_empty(
         if draft.row(name).usable_range(name).map_err(TransactError::Refused)? != COMMON {
             return Ok(());
         }
+
         // Read for the conflict: a runtime that registers after the check makes the transaction run again.
         let mut rest = Registry::range();
         while let Some(last) = tx.scan(&rest, PAGE_ROWS, Direction::Forward).await?.entries.pop() {
@@ -377,6 +378,7 @@ impl Draft {
         if from_range == self.row(to).usable_range(to)? {
             return Err(NamespaceError::NoBorder(from.clone(), to.clone()));
         }
+
         let grant = Grant { from_range, ..grant.clone() };
         for side in [from, to] {
             check_name(side)?;
@@ -392,6 +394,7 @@ impl Draft {
                 (true, true) => {}
             }
         }
+
         let receivers = self
             .row(from)
             .grants
@@ -411,6 +414,7 @@ impl Draft {
             if self.catalog.len() > NAMESPACES_MAX || row.grants.len() > GRANTS_MAX {
                 return Err(NamespaceError::TooMany);
             }
+
             let mut row = row.clone();
             for grant in &mut row.grants {
                 grant.from_range =

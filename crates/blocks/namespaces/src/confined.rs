@@ -40,6 +40,7 @@ impl Rights {
             vec![KeyRange::prefix(PROBES), NAMESPACES.range(&(namespace.to_owned(),))];
         read_only.extend(Revocations::ranges());
         read_only.extend(blocks.storage().flat_map(|block| block.read_by_all()));
+
         let row = index.catalog.get(namespace).filter(|row| row.range != COMMON);
         if let Some(row) = row {
             read_only.push(USAGE.range(&(row.range,)));
@@ -53,11 +54,13 @@ impl Rights {
                         .map(|range| range.under(&prefix_of(grant.from_range))),
                 );
             }
+
             for grant in row.grants.iter().filter(|grant| grant.to == namespace) {
                 let steps = grant.bare_topic().map(outrigger_schemas::read_by_receivers);
                 read_only.extend(steps.map(|range| range.under(&prefix_of(grant.from_range))));
             }
         }
+
         Self {
             own: row.map(|row| keys_of(row.range)),
             read_only,
@@ -248,6 +251,7 @@ impl WatchSource for ConfinedWatch {
                 if self.unreported.is_none() {
                     self.unreported = Some(self.whole.changed().await);
                 }
+
                 let store = &self.store;
                 let rights = outrigger_work::until_done(
                     &**store.catalog.store.world(),

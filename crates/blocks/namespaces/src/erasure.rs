@@ -110,6 +110,7 @@ async fn serve_last(store: &Space, storage: &dyn Storage) -> Result<(), StoreFau
     if last.revision >= revision && last.storage_id == storage.id() {
         return Ok(());
     }
+
     let key = ERASURE_REPORTS.key(&(storage.address(),));
     let unpacked = storage.folder().join(UNPACKED_BACKUPS);
     if let Err(error) = tokio::fs::remove_dir_all(&unpacked).await
@@ -118,6 +119,7 @@ async fn serve_last(store: &Space, storage: &dyn Storage) -> Result<(), StoreFau
         tracing::warn!(%error, folder = %unpacked.display(), "an unpacked backup cannot be erased");
         return Err(StoreFault::Unavailable(error.to_string()));
     }
+
     storage.begin(revision);
     loop {
         match storage.step() {
@@ -128,6 +130,7 @@ async fn serve_last(store: &Space, storage: &dyn Storage) -> Result<(), StoreFau
         }
         store.world().sleep(STEP_INTERVAL).await;
     }
+
     let report = ErasureReport { revision, storage_id: storage.id(), nodes: storage.nodes() };
     store
         .write_making_room(vec![Write::Put {

@@ -184,6 +184,7 @@ impl Plan {
             }
         }
         plan.apply(choices)?;
+
         // A new namespace that takes nothing needs no list of what the others have.
         if !plan.was_in_use && plan.datasets.values().all(|(_, action)| *action == Action::Leave) {
             plan.datasets.clear();
@@ -217,6 +218,7 @@ impl Plan {
                 *action = choice.action;
             }
         }
+
         match unused.first() {
             Some(choice) => Err(NamespaceError::UnusedPattern(choice.pattern.clone())),
             None => Ok(()),
@@ -250,6 +252,7 @@ impl Plan {
                 _ => {}
             }
         }
+
         let are_all = |action| with_payloads.values().all(|chosen| *chosen == action);
         if are_all(Action::Move) || are_all(Action::Leave) {
             return Ok(());

@@ -64,6 +64,7 @@ impl<'a> Removal<'a> {
         if range == COMMON && namespace != app.namespace() {
             return Err(NamespaceError::NotCreated(app.namespace().to_owned()));
         }
+
         let app = AppName::new(namespace, app.id());
         let survey = Survey::of(store, range, blocks).await?;
         let others = survey.apps().into_iter().filter(|other| *other != app).filter(|other| {
@@ -117,6 +118,7 @@ impl<'a> Removal<'a> {
         if self.outboxes.contains(entry) {
             return Some(Fate::Deleted);
         }
+
         let is_app = |name: &String| AppName::from_storage_name(name) == self.app;
         let by_name = |is_shared| match (is_shared, self.is_certain) {
             (true, _) => Fate::Kept,
@@ -205,6 +207,7 @@ async fn delete_unchanged(space: &Space, entries: &[Entry]) -> Result<(), StoreF
                 transaction.writes.push(Write::Delete { key: entry.key.clone() });
             }
         }
+
         transaction.read_revision = snapshot.revision();
         match space.engine().commit(transaction).await {
             Err(CommitError::Conflict | CommitError::TooOld { .. }) => {}

@@ -59,6 +59,7 @@ pub(crate) async fn count_missed(
         return Ok(());
     }
     store.world().sleep(HEARD_WITHIN).await;
+
     let snapshot = store.snapshot(Level::Linearizable).await?;
     for grant in grants {
         let Some((name, log)) = grant.topic() else { continue };

@@ -179,6 +179,7 @@ impl Survey {
             self.0.iter().map(|(dataset, extent)| dataset_usage(dataset, extent, &before)),
         );
         datasets.sort_by_key(|dataset| Reverse(dataset.bytes));
+
         let listed = datasets.iter().take(LISTED_MAX).cloned().collect();
         let usage = Usage { measured_ms: store.now().0, bytes: self.bytes(), datasets: listed };
         if usage.bytes != before.bytes {
@@ -225,6 +226,7 @@ fn dataset_usage(dataset: &Dataset, extent: &Extent, before: &Usage) -> DatasetU
         Some(before) => before.grown_from_bytes,
         None => 0,
     };
+
     DatasetUsage {
         kind: dataset.kind.to_owned(),
         name: dataset.name.clone(),

@@ -86,6 +86,7 @@ async fn fill_from_common(
     if total == 0 {
         return Ok(Filled { was_in_use: plan.was_in_use, originals: None });
     }
+
     let is_taken = |entry: &Entry, row: &Ownership| {
         plan.takes(row) && !split_topic::arrives_later(entry, grants)
     };
@@ -152,6 +153,7 @@ pub async fn restore(
             return Err(NamespaceError::Replicated(dataset));
         }
     }
+
     let survey = Survey::of(backup, source, blocks).await?;
     let total = survey.bytes();
     let range = catalog::begin_range(store, name, current.range).await?;
@@ -175,6 +177,7 @@ pub async fn restore(
         survey.record(store, range).await?;
         Ok::<_, StoreFault>(Filled { was_in_use: saved.was_in_use, originals: None })
     };
+
     let filled = filling.await;
     catalog::end_range(store, name, range, filled.as_ref().ok()).await?;
     filled?;
@@ -202,6 +205,7 @@ async fn copy(
                 continue;
             }
             done += size(&entry);
+
             // Tokens and etags are revisions, and the copy gets a new one. A damaged row is copied as it is.
             let pinned =
                 locks.copy(&entry).transpose().or_else(|| source.pin_revision(&entry).transpose());
@@ -213,6 +217,7 @@ async fn copy(
                 expires_at: entry.value.expires_at,
             });
         }
+
         if !writes.is_empty() {
             target.write(writes).await?;
             progress(done);

@@ -118,6 +118,7 @@ impl Commands for Command {
                     ready_within: Some(ready_within),
                     slo,
                 };
+
                 let query =
                     StartQuery { skip_workflow_check: skip_workflow_check.then_some(true).into() };
                 let client = client(&at)?;
@@ -260,6 +261,7 @@ fn print(format: OutputFormat, status: &RolloutStatus) {
     if format != OutputFormat::Table {
         return output::document(format, status);
     }
+
     output::line(&summary(status));
     if let Some(what) = &status.waits_for {
         output::line(&format!("It waits for {what}."));

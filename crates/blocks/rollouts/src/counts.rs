@@ -107,6 +107,7 @@ impl Outcomes {
         for (bucket, count) in other.times.iter().enumerate() {
             add(&mut self.times, bucket, *count);
         }
+
         for (bucket, count) in other.open.iter().enumerate() {
             add(&mut self.open, bucket, *count);
         }

@@ -41,6 +41,7 @@ pub(crate) fn instances(host: &Host, app: &App) -> Option<Vec<Instance>> {
     if !nodes.iter().any(|node| node.own && node.incarnation > 0) {
         return None;
     }
+
     let apps = nodes
         .into_iter()
         .flat_map(|node| node.apps)
@@ -110,6 +111,7 @@ impl Follower {
         for neighbour in &neighbours {
             rollouts.extend(crate::store::of_neighbour(neighbour).await?);
         }
+
         let had_work = |(namespace, id): &App, rollout: &Rollout| {
             let split = self.host.directory.split(&AppName::new(namespace, id).address());
             split.is_some_and(|split| !split.losers.contains(&rollout.version))
@@ -127,6 +129,7 @@ impl Follower {
         for ((namespace, id), _) in gone_back {
             self.host.components.load().calls.clear_caches((id, namespace), self.host.world.mono());
         }
+
         let own_rollout =
             rollouts.into_iter().find(|(app, _)| *app == self.app).map(|(_, rollout)| rollout);
         let round = own_rollout
@@ -140,6 +143,7 @@ impl Follower {
         if let Some(channel) = &self.host.app {
             channel.set_watch(round.map(|_| self.tally.watch(WorkKind::Calls)));
         }
+
         self.stand_by(own_rollout.as_ref());
         self.own_rollout.send_replace(own_rollout);
         Ok(())
@@ -175,6 +179,7 @@ impl Follower {
                 }
             }
         };
+
         let checking =
             self.rollouts.check_workflows(&self.host, &self.app, self.own_rollout.subscribe());
         tokio::select! {
@@ -194,6 +199,7 @@ impl Follower {
             losers_seen: world.mono(),
             ..Turn::default()
         };
+
         loop {
             let rollout = own_rollout.borrow_and_update().clone();
             let Some(rollout) =
@@ -203,6 +209,7 @@ impl Follower {
                 continue;
             };
             self.stand_by(Some(&rollout));
+
             let began = world.mono();
             let done = if rollout.is_running() {
                 self.report_and_judge(&rollout, &mut turn).await
@@ -243,6 +250,7 @@ impl Follower {
                 last.map_or(0, |last| last.ready_ms)
             };
             let started_ms = last.map_or_else(|| self.rollouts.0.now().0, |last| last.started_ms);
+
             // A worker that restarts is no missing worker.
             let had_worker =
                 last.is_some_and(|last| last.round == round && last.has_worker == Some(true));
@@ -259,6 +267,7 @@ impl Follower {
             self.rollouts.report(&self.app, turn.instance, &report).await?;
             turn.reported = Some((now, report));
         }
+
         let mut page = None;
         if let Some(slo) = &rollout.slo
             && now.since(turn.slo_read) >= REPORT_INTERVAL

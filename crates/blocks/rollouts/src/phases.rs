@@ -68,6 +68,7 @@ impl Rollout {
         if self.phase() == Phase::Stepping {
             next.baking_since_ms = now.0;
         }
+
         next.baseline.add(&seen.old.counts);
         next.earlier.add(&seen.new.counts);
         next.earlier.clear_open();

@@ -73,10 +73,12 @@ impl Rollout {
         if is_steady && let Some(next) = self.after_absence(seen, now) {
             return next.into();
         }
+
         let judge = Judge { rollout: self, seen, trials: self.trials(seen), now, is_steady };
         if let Some(cause) = judge.fault(page) {
             return judge.roll_back(cause);
         }
+
         match self.phase() {
             Phase::Checking => judge.end_check(),
             // The old version has no work to compare with, so it is given some again.
@@ -157,6 +159,7 @@ impl Judge<'_> {
         if is_baking && self.lacks_worker() && self.age() >= UNREADY_MAX {
             return Some("it has no worker for the workflows that the old version runs".to_owned());
         }
+
         if let Some(trial) = self.trials.iter().find(|trial| trial.has_hung_for(rollout.overtime()))
         {
             return Some(format!(
@@ -165,6 +168,7 @@ impl Judge<'_> {
                 rollout.overtime().as_secs()
             ));
         }
+
         let mut side_by_side =
             self.trials.iter().filter(|trial| trial.kind.is_drawn() && !is_baking);
         side_by_side
@@ -196,6 +200,7 @@ impl Judge<'_> {
             Phase::Baking => Some(self.end_of_baking().0),
             _ => Some(0),
         };
+
         // A new topic says nothing about the work that the old version has.
         let comparable = trials
             .iter()
@@ -252,6 +257,7 @@ impl Judge<'_> {
         if self.seen.old.is_ready(self.now) {
             return None;
         }
+
         let describe = |trial: &Trial| {
             let suspicion = trial.suspicion(FAILURES_MIN)?;
             (suspicion.new.rate() >= ALONE_BAD_MAX).then(|| suspicion.describe(trial.name))
@@ -284,6 +290,7 @@ impl Judge<'_> {
             Some(trial) => format!("more {}, since {version} may be worse", trial.name),
             None => return self.begin_check(|trial| trial.is_inconclusive(BAD_MIN)),
         };
+
         Some(if is_baking {
             Next::Wait(awaited)
         } else {
@@ -332,6 +339,7 @@ impl Judge<'_> {
                 }
             }
         }
+
         match open {
             Some(name) => Next::Wait(format!(
                 "more {name} of both versions, since {} may be worse",

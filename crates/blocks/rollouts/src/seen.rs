@@ -43,6 +43,7 @@ impl Rollout {
             if report.round != self.round || self.losers.contains(&report.version) {
                 continue;
             }
+
             let side = if self.is_stranger(&report.version) {
                 seen.stranger = Some(report.version.clone());
                 continue;
@@ -57,11 +58,13 @@ impl Rollout {
             side.has_worker = side.has_worker.max(report.has_worker);
             side.checks_workflows |= report.checks_workflows;
         }
+
         // A runtime of 0.3 counts only calls and events, which must not look like flawless other work.
         if seen.old.ready.0 > 0 && seen.old.has_worker.is_none() {
             seen.new.counts.keep_calls_and_events();
         }
         stays.sort_unstable();
+
         let mut until = self.since_ms;
         for (started, ready) in stays {
             if Wall(started).since(Wall(until)) > 2 * READY_FOR {

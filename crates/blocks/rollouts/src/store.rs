@@ -64,6 +64,7 @@ impl Rollouts {
                 Some(new) => tx.put(&ROLLOUTS, app, new, None),
                 None => tx.delete(&ROLLOUTS, app),
             }
+
             // Within a round they stay: the last of an absent instance tells since when it is unavailable.
             if old.map(|rollout| rollout.round) != new.map(|rollout| rollout.round) {
                 tx.write(Write::DeleteRange { range: REPORTS.range(app) });
@@ -72,6 +73,7 @@ impl Rollouts {
             tx.making_room();
             Ok::<_, TransactError<StoreFault>>(true)
         };
+
         let deadline = Deadline::after(&**self.0.world(), TIMEOUT);
         let (is_done, _) =
             self.0.transact(deadline, body).await.map_err(TransactError::into_error)?;

@@ -88,6 +88,7 @@ impl Tally {
         let is_warm = !*is_new
             || warm_up.outcomes > WARM_UP_OUTCOMES
             || now.since(*warm_up.began.get_or_insert(now)) > WARM_UP_TIME;
+
         // A workflow mostly waits for others.
         let is_timed = is_warm && source != Source::Work(WorkKind::Workflows);
         counts.change(source, |outcomes| {

@@ -51,6 +51,7 @@ fn a_version_without_a_ready_instance_goes_back_unless_the_store_was_unavailable
         Next::Become(it) => Some(it.phase()),
         Next::Wait(_) => None,
     };
+
     assert_eq!(
         [
             next(&stepping, 59_000, true),
@@ -115,6 +116,7 @@ fn verdict(new: impl Fn(&mut Outcomes), ready_ms: [u64; 2]) -> Option<(Phase, St
             report.counts.calls.record(Wall(1), Some(Duration::from_millis(20)), false)
         });
     }
+
     new(&mut all[1].counts.calls);
     match rollout.next(&rollout.seen(&all), Wall(MINUTE), None, true) {
         Next::Become(it) => Some((it.phase(), it.cause().to_owned())),
@@ -156,6 +158,7 @@ fn a_few_failures_begin_a_check_and_one_that_divides_nothing_ends() {
         next.phase()
     };
     assert_eq!(next(Phase::Baking, [(0, 0), (5, 5)]), Phase::Checking);
+
     let ends = [[(0, 0), (300, 0)], [(0, 0), (300, 300)], [(300, 0), (0, 0)], [(9, 0), (0, 0)]]
         .map(|it| next(Phase::Checking, it));
     assert_eq!(ends, [Phase::Baking, Phase::RolledBack, Phase::RolledBack, Phase::Checking]);
@@ -189,6 +192,7 @@ fn a_topic_of_one_version_neither_hides_failures_nor_counts_as_slow() {
         }
         counts
     };
+
     let is_worse = |new, old| {
         let rollout = plan(&[(50.0, 1)]);
         let mut all = reports(0, 0);

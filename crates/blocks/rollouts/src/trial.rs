@@ -49,6 +49,7 @@ impl Rollout {
         new_ever.add(&seen.new.counts);
         let mut old_ever = self.baseline.clone();
         old_ever.add(&seen.old.counts);
+
         let total = new_ever.total().count + old_ever.total().count;
         let is_old_topic = |topic: &u32| old_ever.topics.contains_key(topic);
         let has_shared_topic = new_ever.topics.keys().any(is_old_topic);
@@ -66,6 +67,7 @@ impl Rollout {
                 // A new topic should fail no more often than the app does.
                 Kind::NewTopics => counts.total(),
             };
+
             let new_ever = of_new(&new_ever);
             let old_ever = of_old(&old_ever);
             let count = new_ever.count + if kind == Kind::NewTopics { 0 } else { old_ever.count };
@@ -165,6 +167,7 @@ impl Trial {
         if let Some(worse) = comparisons.iter().find(fails) {
             return Check::Failed(*worse);
         }
+
         let is_compared =
             self.new_now.count >= self.needed && (is_old_idle || self.old_now.count >= FEW);
         if is_over || is_compared && !comparisons.iter().any(Comparison::is_inconclusive) {

@@ -103,6 +103,7 @@ impl Rollout {
         if !self.continues(checked) {
             return None;
         }
+
         let mut next = Self { suspects: Vec::new(), ..self.clone() };
         match *outcome {
             Outcome::Suspects([]) => {
@@ -143,6 +144,7 @@ impl Rollouts {
                             || current.duty_of(&version) != Some(duty)
                     })
                 };
+
                 let settled = async { drop(own_rollout.wait_for(is_settled).await) };
                 let checking = async {
                     workflows.until_worker_connects().await;
@@ -158,6 +160,7 @@ impl Rollouts {
                     // A result changes the record, which ends this wait.
                     host.world.sleep(RETRY_AFTER).await;
                 };
+
                 tokio::select! {
                     biased;
                     () = settled => {}

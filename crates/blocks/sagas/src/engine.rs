@@ -156,6 +156,7 @@ impl Sagas {
             self.cache().insert(version.clone(), Arc::new(definition.clone()));
             versions.insert(name.to_owned(), version);
         }
+
         let stored = CancellationToken::new();
         let space = self.0.space.clone();
         self.0.workflows.extension(EXTENSION).define(versions.clone(), stored.clone());
@@ -243,6 +244,7 @@ impl Sagas {
                 )
             }
         };
+
         let instance_id = request.workflow_instance.unwrap_or_default().instance_id;
         let task_id = request.task_id;
         let response = pb::ActivityResponse {
@@ -263,6 +265,7 @@ impl Sagas {
         if let Work::Invalid(why) = task.work {
             return Err(Failure(FailureKind::Invalid, why));
         }
+
         // One attempt is never sent twice, so whichever of two results is stored tells the truth about it.
         if request.version.as_deref() == Some(REPEATED) {
             return Err(Failure(
@@ -270,6 +273,7 @@ impl Sagas {
                 "the runtime that made the attempt was lost".to_owned(),
             ));
         }
+
         let world = self.world();
         let timeout = Duration::from_millis(task.timeout_ms);
         let timeout =
@@ -280,6 +284,7 @@ impl Sagas {
                 "its time was over before it began".to_owned(),
             ));
         }
+
         let instance = request.workflow_instance.clone().unwrap_or_default();
         let deadline = Deadline::after(world, timeout);
         let attempt = Attempt {
@@ -290,6 +295,7 @@ impl Sagas {
             trace: request.parent_trace_context.as_ref(),
             deadline,
         };
+
         let result = within(world, deadline, self.0.actions.perform(attempt)).await;
         result.unwrap_or_else(|_| {
             Err(Failure(FailureKind::Failed, "no answer has come in time".to_owned()))
@@ -336,6 +342,7 @@ impl Sagas {
             is_compensating,
             ..
         } = decision;
+
         let word = match order {
             _ if instance.has_ended() => Err("it has ended"),
             Order::Cancel | Order::Fail if is_past_pivot => {
@@ -358,6 +365,7 @@ impl Sagas {
             Order::Retry => Ok("retry"),
             Order::Skip => Ok("skip"),
         };
+
         let word = word.map_err(Refusal::State)?;
         let about = if matches!(order, Order::Retry | Order::Fail) {
             facts.last_ended(&step)
@@ -438,6 +446,7 @@ fn response(decision: Option<Decision>, facts: &Facts) -> pb::WorkflowResponse {
             Status::default(),
         ),
     };
+
     let numbered = actions.into_iter().zip(facts.next_number..);
     let actions = numbered.map(|(action, id)| pb::WorkflowAction {
         id,

@@ -184,6 +184,7 @@ impl Facts {
                 attempt.task = serde_json::to_string(&task).unwrap_or_default();
             }
         }
+
         for timer in self.timers.values_mut() {
             shift(&mut timer.due_us);
             if timer.fired.is_some() {

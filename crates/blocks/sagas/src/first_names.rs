@@ -121,6 +121,7 @@ impl Names {
                 self.declared(document, defined)
                     .or_else(|| self.recognised(fingerprint.as_deref()?, documents, now))
             };
+
             let entry = NameEntry {
                 first_name: inherited.unwrap_or_else(|| self.first(name).to_owned()),
                 fingerprint,
@@ -129,6 +130,7 @@ impl Names {
             };
             self.entries.insert(name.clone(), entry);
         }
+
         if self.entries.len() > NAMES_KEPT {
             self.entries
                 .retain(|name, entry| entry.removed_at_ms.is_none() || entry.first_name != *name);

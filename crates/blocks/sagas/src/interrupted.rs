@@ -55,6 +55,7 @@ impl Interruption {
                 })
             });
         }
+
         match failure.kind() {
             FailureKind::Unavailable | FailureKind::UnderWay | FailureKind::Denied => before,
             _ => None,

@@ -38,6 +38,7 @@ pub(crate) fn command(
     if retry.if_failed_by_us.is_some_and(|by_us| since_us > by_us) {
         return Err(RetryError::Outdated);
     }
+
     if let Some(result) = &retry.result {
         if result.len() > PAYLOAD_BYTES_MAX {
             return Err(RetryError::Refused("the result of a saga's step has at most 1 MiB"));
@@ -45,6 +46,7 @@ pub(crate) fn command(
         let input = Json::from(json!({ "step": step })).with("result", parsed(Some(result)));
         return Ok(RetryCommand { step, name: "skip", input: input.to_string() });
     }
+
     let facts = Facts::of(history);
     let Some(tries) = facts.tries.get(&step) else {
         return Err(RetryError::Refused(

@@ -62,6 +62,7 @@ async fn cancel(space: &Space, engine: &Workflows, work: &Unfinished) -> Result<
             "it has reached its pivot, so it only goes forward: resume or complete it",
         ));
     }
+
     if !decision.is_compensating {
         engine.command(&work.id, "cancel", "\"\"".to_owned()).await?;
     }

@@ -135,6 +135,7 @@ impl Checker {
         if let Ok(known) = self.stored.cached(topic) {
             return Ok(known);
         }
+
         let copy = self.last_known.as_ref().filter(|(copy, _)| copy.is_complete());
         let Some(timeout) = copy.map(|_| READ_TIMEOUT).or(timeout_without_copy) else {
             return self.stored.get(topic).await;

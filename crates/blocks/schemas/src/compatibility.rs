@@ -47,6 +47,7 @@ impl Compatibility {
                 new.reads(old).map_err(|why| format!("the new schema cannot read old data: {why}"))
             }
         };
+
         let forward = match self {
             Self::None | Self::Backward | Self::BackwardTransitive => Ok(()),
             _ => {

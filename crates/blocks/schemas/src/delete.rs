@@ -56,6 +56,7 @@ impl Registry {
             let numbers: Vec<u32> = gone.iter().map(|(number, _)| *number).collect();
             // The commit fails if a version is registered meanwhile, since it may refer to these or have their schemas.
             let everywhere = read(&tx, VERSIONS.range(&())).await?;
+
             // A deleted version stays readable by its id, and for that needs what it refers to.
             let referrers = self.referrers(subject, &numbers, is_erased).await.map_err(refused)?;
             let stays =
@@ -67,6 +68,7 @@ impl Registry {
                 let version = Version { is_deleted: true, is_erased, ..version.clone() };
                 tx.put(&VERSIONS, &(subject.to_owned(), *number), &version, None);
             }
+
             if is_erased {
                 for id in gone.iter().map(|(_, version)| version.id).collect::<BTreeSet<_>>() {
                     if uses(&everywhere, id) == uses(&gone, id) {
@@ -121,6 +123,7 @@ fn choose(
         Some(None) if is_permanent => Some(all.last()),
         Some(None) => Some(current(all).last()),
     };
+
     let one = one.map(|one| one.ok_or(SchemaError::NoVersion)).transpose()?;
     let named = one.map_or(all, std::slice::from_ref);
     let version = one.map(|(number, _)| *number);

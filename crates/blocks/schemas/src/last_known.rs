@@ -69,6 +69,7 @@ async fn follow(store: Space, copy: Space, is_complete: Arc<AtomicBool>) {
         };
         let updated = until_done(&**store.world(), "schemas", update).await;
         is_complete.store(updated.is_some(), SeqCst);
+
         let Some(position) = updated else { return };
         (new_schemas, revision) = position;
         if changes.changed().await.saturating_sub(revision) >= REVISIONS_SKIPPED {

@@ -48,6 +48,7 @@ pub(crate) async fn refuse_ambiguous(
     let Ok(other) = Parsed::parse(schema.kind(), &schema.text, &reversed) else {
         return Ok(());
     };
+
     let levels = [Compatibility::Backward, Compatibility::Forward];
     if levels.iter().any(|level| level.incompatibilities(parsed, &other).is_empty()) {
         return Ok(());
@@ -79,6 +80,7 @@ async fn referenced(
         if version.is_erased {
             return Err(reference.missing());
         }
+
         let mut other = read(space, version.id).await?;
         order(&mut other.references);
         open.extend(other.references);

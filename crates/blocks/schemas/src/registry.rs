@@ -79,6 +79,7 @@ impl Registry {
         if !upcast.is_empty() {
             Step::compile(upcast)?;
         }
+
         let digest = (new.digest(),);
         let refused = TransactError::Refused;
         let body = async |tx: Tx| {
@@ -90,6 +91,7 @@ impl Registry {
                 let why = format!("a subject has at most {STEPS_MAX} upcast steps");
                 return Err(refused(SchemaError::Invalid(why)));
             }
+
             let upcast = upcast.to_owned();
             if let Some((number, version)) = same {
                 if new.upcast.is_some() && upcast != version.upcast {
@@ -98,6 +100,7 @@ impl Registry {
                 }
                 return Ok(version.id);
             }
+
             for reference in &new.references {
                 // Read in the transaction, so that it cannot be deleted meanwhile.
                 if tx.get(&VERSIONS, &reference.key()).await?.is_none_or(|(one, _)| one.is_deleted)
@@ -105,6 +108,7 @@ impl Registry {
                     return Err(refused(reference.missing()));
                 }
             }
+
             let previous = current(&all).last().map_or(0, |(number, _)| *number);
             let current: Vec<u32> = current(&all).map(|(_, version)| version.id).collect();
             let level = self.level(subject).await.map_err(refused)?;
@@ -113,11 +117,13 @@ impl Registry {
                 let subject = subject.to_owned();
                 return Err(refused(SchemaError::Incompatible { subject, level, why }));
             }
+
             let id = known.unwrap_or(next_id(&tx).await?);
             if known.is_none() {
                 tx.put(&SCHEMAS, &(id,), &new.stored(), None);
                 tx.put(&DIGESTS, &digest, &Id { id }, None);
             }
+
             let number = all.last().map_or(1, |(number, _)| number + 1);
             let version = Version {
                 id,
@@ -144,12 +150,14 @@ impl Registry {
         if text.trim().is_empty() {
             return Err(SchemaError::Invalid("it is empty".to_owned()));
         }
+
         let mut new = NewSchema { text, ..new.clone() };
         for reference in
             new.references.iter_mut().filter(|reference| reference.version == Reference::LATEST)
         {
             reference.version = self.version(&reference.subject, "latest").await?.version;
         }
+
         let parsed = references::parse(&self.space, &new.stored()).await?;
         references::refuse_ambiguous(&self.space, &new.stored(), &parsed).await?;
         let source = is_descriptor(&new.text).then(|| parsed.source()).flatten();
@@ -174,6 +182,7 @@ impl Registry {
         if found.is_some() || new.kind == Kind::Json {
             return Ok(found);
         }
+
         let source = parsed.source();
         let flat = if new.kind == Kind::Avro { flatten_avro(&new.text, &[]).ok() } else { None };
         let references: BTreeSet<_> = new.references.iter().collect();
@@ -188,6 +197,7 @@ impl Registry {
                 }
                 continue;
             }
+
             match references::parse(&self.space, &other).await {
                 Ok(other) if source.is_some() && other.source() == source => return Ok(Some(one)),
                 Ok(_) | Err(SchemaError::Invalid(_)) => {}
@@ -306,6 +316,7 @@ impl Registry {
         if current(all).next().is_none() {
             return Err(SchemaError::NoSubject(subject.to_owned()));
         }
+
         let found =
             current(all).filter(|(one, _)| number.is_none_or(|number| number == *one)).last();
         let (version, Version { id, upcast, .. }) = found.ok_or(SchemaError::NoVersion)?.clone();
@@ -410,6 +421,7 @@ impl Registry {
             }
             Ok::<_, TransactError<SchemaError>>(())
         };
+
         self.space
             .transact(self.commit_deadline(), body)
             .await

@@ -69,11 +69,13 @@ impl Senders {
             Err(SchemaError::Store(fault)) => return Err(fault),
             Err(other) => return Err(StoreFault::Unavailable(other.to_string())),
         };
+
         let key = (sender.to_owned(), topic.to_owned());
         let mut compiled = self.compiled.lock();
         if let Some(known) = compiled.get(&key).filter(|known| known.versions == versions) {
             return Ok(Some(Arc::clone(&known.subject)));
         }
+
         let subject = Arc::new(Subject::new(name, &versions, None)?);
         if compiled.len() >= COMPILED_MAX {
             compiled.clear();

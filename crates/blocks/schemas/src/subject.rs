@@ -75,6 +75,7 @@ impl Subject {
             }
             return Ok(None);
         }
+
         let version = declared.map_or(Some(self.version), |text| text.parse().ok());
         let version = version.filter(|version| self.steps.iter().any(|(one, _)| one == version));
         let version =

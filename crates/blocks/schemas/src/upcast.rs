@@ -48,6 +48,7 @@ impl Step {
             known.take_if(|known| Some(&*known) != original.as_ref());
             number
         });
+
         let patch = self.0.value(&Subject::new(&rounded))?;
         let mut patch = Json::from(patch);
         restore(&mut patch, &originals);

@@ -121,6 +121,7 @@ impl FileSecrets {
         let text = spellings::text(text).map_err(BadSecrets::NotText)?;
         let top: Json = serde_json::from_str(&text).map_err(BadSecrets::NotJson)?;
         let Json::Object(top) = top else { return Err(BadSecrets::NotObject) };
+
         let separator = if separator.is_empty() { ":" } else { separator };
         let mut secrets = BTreeMap::new();
         for (name, value) in top {
@@ -252,6 +253,7 @@ mod tests {
             r#""redis:user": {"redis:user": "u"}}"#
         );
         assert_eq!(all(&store).await, expected);
+
         let store = FileSecrets::parse(FILE, ".", false).unwrap();
         assert_eq!(
             store.get("redis.pass.now", &Metadata::new()).await.unwrap()["redis.pass.now"],
@@ -296,6 +298,7 @@ mod tests {
             ("OUTRIGGER__API__ADMIN_TOKEN", "t"),
             ("OUTRIGGER_JOIN_TOKEN", "t"),
         ];
+
         let variables = || variables.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned()));
         assert_eq!(all(&EnvSecrets::new(variables(), "A_")).await, r#"{"X": {"X": "1"}}"#);
         assert!(!all(&EnvSecrets::new(variables(), "")).await.contains("TOKEN"));

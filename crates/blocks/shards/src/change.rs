@@ -52,9 +52,11 @@ impl Sharded {
         if !matches!(map.phase, Phase::Settled) || self.awaits_actors(map) {
             return Err(busy());
         }
+
         let mut next = map.followed_by(Phase::Moving(map.layout.clone()));
         self.edit(&mut next, change)?;
         self.check_actors_follow(map, change).await?;
+
         let needs_survey = match change {
             MapChange::Pin { .. } | MapChange::Unpin { .. } => false,
             MapChange::Split { at: Some(_), .. } => is_dry_run,
@@ -73,6 +75,7 @@ impl Sharded {
             MapChange::Split { from, to, .. } => units.split((from, to), cut),
             _ => {}
         }
+
         next.layout.ranges = units.ranges(next.epoch);
         if matches!(change, MapChange::Unpin { .. }) {
             // Keys return to places that they may have had before.
@@ -82,15 +85,18 @@ impl Sharded {
                 .chain(&mut next.layout.pins)
                 .for_each(|place| place.since = next.epoch);
         }
+
         if next.layout.pins.len() > PINS_MAX || next.layout.ranges.len() > RANGES_MAX {
             return Err(refused("a map has at most 1,000 pins and 4,096 ranges"));
         }
+
         let described = |map: &Map| {
             map.shards
                 .iter()
                 .map(|shard| (shard.name.clone(), shard.weight, shard.is_leaving))
                 .collect::<Vec<_>>()
         };
+
         let changes = !units.moves().is_empty()
             || next.layout.pins != map.layout.pins
             || described(&next) != described(map);
@@ -98,6 +104,7 @@ impl Sharded {
         for shard in next.shards.iter().filter(|shard| map.shard(&shard.name).is_none()) {
             self.join(&shard.name, map, is_dry_run).await?;
         }
+
         let pinned =
             if let MapChange::Pin { shard, .. } = change { Some(shard.clone()) } else { None };
         for taker in units.moves().into_keys().map(|(_, to)| to).chain(pinned) {
@@ -108,6 +115,7 @@ impl Sharded {
                 self.check_movable(&shard.name, map).await?;
             }
         }
+
         let plan = plan(&next, &units, survey.as_ref(), changes);
         if changes && !is_dry_run && !self.advance(map, next).await? {
             return Err(busy());
@@ -123,6 +131,7 @@ impl Sharded {
                 "{key:.200?} in {shard} is a plain string or has other fields, and may not be state: save it as state, or take it elsewhere"
             )));
         }
+
         let etag = self.confirmed(shard, map).await?.ok_or_else(busy)?;
         let written = self.put(shard, Some(&etag), map).await;
         match written {
@@ -225,6 +234,7 @@ impl Sharded {
             .iter()
             .find(|(listed, ..)| listed == name)
             .map(|(_, weight, _)| *weight);
+
         let of_setting = of_setting.ok_or_else(|| {
             refused(format!("first add {name:.100} to the setting shards of every runtime"))
         })?;
@@ -261,9 +271,11 @@ impl Sharded {
                 behind.push(&shard.name);
             }
         }
+
         if behind.len() <= 1 {
             return Ok(());
         }
+
         for shard in &behind {
             let owner = |key: &str| &map.layout.place(self.shard_key(key)).shard;
             if let Some(key) = self
@@ -286,6 +298,7 @@ impl Sharded {
         for other in &self.map().await?.shards {
             self.read_guard(&other.name).await?;
         }
+
         let guard = self.read_guard(shard).await?;
         let map = &*self.map().await?;
         let epoch_min = map
@@ -296,6 +309,7 @@ impl Sharded {
         if changes {
             self.check_last_copies(map).await?;
         }
+
         if changes && !is_dry_run {
             let phase =
                 Phase::Sweeping(map.shards.iter().map(|shard| shard.name.clone()).collect());
@@ -306,6 +320,7 @@ impl Sharded {
                 .iter_mut()
                 .filter(|stored| stored.name == shard)
                 .for_each(|stored| stored.epoch_min = map.epoch + 1);
+
             // Other shards may be waiting to be accepted, so only the first is asked.
             let is_next = match map.phase {
                 Phase::Moving(_) => false,
@@ -340,6 +355,7 @@ fn plan(next: &Map, units: &Units, survey: Option<&Survey>, changes: bool) -> Sh
             percent_after: percent(after),
         }
     };
+
     let moves = units.moves().into_iter().map(|((from, to), share)| PlannedMove {
         from,
         to,

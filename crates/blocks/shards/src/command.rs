@@ -167,6 +167,7 @@ impl Commands for Command {
             ShardCommand::Unpin { how, pattern } => (how, MapChange::Unpin { pattern }),
             ShardCommand::Accept { how, shard } => (how, MapChange::Accept { shard }),
         };
+
         let at = &how.store;
         let query = ChangeQuery { dry_run: Some(how.dry_run).into() };
         let client = at.args.runtime.client(&context)?;
@@ -192,6 +193,7 @@ impl Commands for Command {
         } else {
             output::document(format, &plan);
         }
+
         if !plan.changes {
             output::note("There is nothing to change.");
         } else if !how.dry_run && !how.no_wait {
@@ -221,6 +223,7 @@ async fn status(
             }
             status => status?,
         };
+
         let line = progress(&status);
         if line.is_empty() || !waits {
             return Ok(status);
@@ -254,6 +257,7 @@ fn print(format: OutputFormat, status: &ShardStatus) {
     if format != OutputFormat::Table {
         return output::document(format, status);
     }
+
     output::rows(
         format,
         &[
@@ -271,6 +275,7 @@ fn print(format: OutputFormat, status: &ShardStatus) {
         output::line("");
         output::rows(format, &[Column(title, "keys"), Column("SHARD", "shard")], places);
     }
+
     for shard in &status.shards {
         if let Some(warning) = &shard.warning {
             output::note(&format!("{} may lose keys: {warning}", shard.shard));

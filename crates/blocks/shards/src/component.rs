@@ -81,10 +81,12 @@ impl ShardedComponent {
             problems
                 .push(problem(Severity::Error, "shard-unusable", what).since(since).cause(cause));
         }
+
         for (shard, why) in store.evicting() {
             let what = format!("the shard {shard} of {name} may lose keys");
             problems.push(problem(Severity::Error, "shard-evicts", what).cause(why));
         }
+
         let Some(map) = store.known_map() else { return problems };
         let is_mapped = |keys: &str, shard: &str| {
             map.layout.pins.iter().any(|pin| pin.keys == keys && pin.shard == shard)
@@ -95,10 +97,12 @@ impl ShardedComponent {
             .iter()
             .filter(|(keys, shard)| !is_mapped(keys, shard))
             .map(|(keys, shard)| format!("the pin {keys}={shard}"));
+
         let mut lacking: Vec<_> = pins.collect();
         if store.settings.strategy != map.layout.strategy {
             lacking.push("its strategy".to_owned());
         }
+
         if !lacking.is_empty() {
             let cause = format!(
                 "the file gives only the first map, and this is not in force: {}",

@@ -49,6 +49,7 @@ impl Sharded {
             .filter(|(_, marker)| marker.is_none())
             .map(|(key, _)| key.clone())
             .collect();
+
         // A shard that has the map no longer changes the keys that leave it.
         for source in missing.iter().filter_map(source).collect::<BTreeSet<_>>() {
             let Some(_) = self.guard(source, map).await? else { return Ok(None) };
@@ -102,6 +103,7 @@ impl Sharded {
                 }
                 items => items?,
             };
+
             let concurrency = if Bug::CopyWithoutMarkers.is_planted() {
                 Concurrency::LastWrite
             } else {
@@ -112,6 +114,7 @@ impl Sharded {
                 .map(|key| Change::Set(Set { concurrency, ..Set::new(marker(map, key), "1") }))
                 .collect();
             changes.extend(items.into_iter().filter_map(|(key, item)| self.copy_of(key, item)));
+
             let is_written = if changes.is_empty() {
                 Ok(true)
             } else {
@@ -163,6 +166,7 @@ impl Sharded {
                 .or_default()
                 .push(key.clone());
         }
+
         let mut old_items = BTreeMap::new();
         for (source, keys) in groups {
             let items = self.store(source)?.get_many(&keys).await?;

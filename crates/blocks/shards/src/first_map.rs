@@ -36,6 +36,7 @@ impl Sharded {
         let replies =
             join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
         self.check_one_map(&replies).await?;
+
         let guards: Vec<_> = names
             .zip(replies)
             .map(|(name, reply)| reply?.map(|guard| self.learn(name, guard)).transpose())
@@ -86,6 +87,7 @@ impl Sharded {
                 "{first} has counters, which a shard cannot keep: copy it into another store with outrigger state copy"
             )));
         }
+
         let is_adopted = !self.is_empty(first).await?;
         if !is_adopted {
             self.check_fresh_start().await?;
@@ -94,12 +96,14 @@ impl Sharded {
                 "{first} keeps all its keys, so the setting pins has no effect: make each pin with outrigger shard pin"
             );
         }
+
         let shard = |(name, weight, _): &(String, u32, _)| Shard {
             name: name.clone(),
             weight: (*weight).max(is_adopted.into()),
             epoch_min: 0,
             is_leaving: false,
         };
+
         let shards: Vec<_> =
             stores.iter().take(if is_adopted { 1 } else { usize::MAX }).map(shard).collect();
         let place = |keys: &str, shard: &str| Place {
@@ -117,6 +121,7 @@ impl Sharded {
         let mut units = Units::of(&layout, None, None);
         units.balance(&shards, 0.0);
         layout.ranges = units.ranges(0);
+
         let adopted_at_ms = if is_adopted || stores.len() == 1 { self.world.wall().0 } else { 0 };
         let map = Map {
             id: self.world.random() >> 11,
@@ -142,6 +147,7 @@ impl Sharded {
                 "the embedded store has keys under the name of this component: make {name} the first shard, or give the component another name"
             )));
         }
+
         for (name, ..) in &stores[1..] {
             // Another runtime may have made the map meanwhile.
             if !self.is_empty(name).await? && self.read_guard(first).await?.is_none() {

@@ -248,6 +248,7 @@ impl Sharded {
             } else if self.known_map().is_some_and(|newest| newest.epoch > map.epoch) {
                 return Ok(None);
             }
+
             let etag = match self.read_guard(shard).await? {
                 Some((epoch, _)) if epoch >= map.epoch => continue,
                 Some((epoch, etag)) if epoch >= epoch_min => Some(etag),
@@ -337,6 +338,7 @@ impl Sharded {
             }
             _ => store.apply_with_guard((guard, etag), changes, deadline).await,
         };
+
         match applied {
             Err(ApplyError::EtagMismatch { key }) if key == guard => {
                 self.forget(shard, etag);

@@ -83,6 +83,7 @@ impl Sharded {
             self.check_actors_placed(map, [&*prefix])?;
             let names =
                 || map.shards.iter().map(|shard| &*shard.name).filter(|name| !lost.contains(*name));
+
             // The shard of the token may have left the map.
             let following = names().filter(|other| *other >= name).min();
             let shard = following.or(names().next()).unwrap_or(&map.shards[0].name);
@@ -95,6 +96,7 @@ impl Sharded {
             let next_pass =
                 (pass == FIRST_PASS).then(|| format!("{}{SECOND_PASS}", map.layout.version));
             let Some(guard) = self.guard(shard, map).await? else { continue };
+
             let token = if shard == name { inner } else { None };
             let page = self.store(shard)?.list(&prefix, token, limit).await?;
             let entries = self.current(map, shard, pass, page.entries).await?;
@@ -106,6 +108,7 @@ impl Sharded {
             } else if following.is_none() {
                 return Ok(Listing { entries: Vec::new(), next: next_pass });
             }
+
             let following = || {
                 names().filter(|other| *other > shard).min().map(|next| format!("{layout} {next}"))
             };
@@ -139,6 +142,7 @@ impl Sharded {
             if has_arrived != (pass == SECOND_PASS) {
                 continue;
             }
+
             match source {
                 Some(source) if source == shard => leaving.push(key),
                 _ if place.shard != shard => {}
@@ -146,6 +150,7 @@ impl Sharded {
                 None => entries.push(Listed { item: with_epoch(item, place), key }),
             }
         }
+
         let items = self.read(&leaving).await?;
         entries.extend(
             leaving
@@ -153,6 +158,7 @@ impl Sharded {
                 .zip(items)
                 .filter_map(|(key, item)| Some(Listed { key, item: item? })),
         );
+
         let old = self
             .at_sources(map, &arrived.iter().map(|entry| entry.key.clone()).collect::<Vec<_>>())
             .await?;
@@ -187,6 +193,7 @@ mod tests {
             pins: vec![("k".to_owned(), "b".to_owned())],
             former: None,
         };
+
         let store = Sharded::new(settings, Arc::clone(&world));
         let set = |ttl| vec![Change::Set(Set { ttl, ..Set::new("shop||k", "1") })];
         store.apply(set(Ttl::After(LIFETIME)), store.deadline()).await.unwrap();

@@ -100,6 +100,7 @@ impl Sharded {
         if guards.into_iter().collect::<Result<Vec<_>, _>>()?.contains(&None) {
             return Ok(true);
         }
+
         let (shards, next) = match &map.phase {
             Phase::Settled if self.awaits_actors(map) => return self.gather_actors(map).await,
             Phase::Joining | Phase::Settled => return Ok(false),
@@ -118,6 +119,7 @@ impl Sharded {
                 (shards.clone(), next)
             }
         };
+
         let stored = self.progress(map).await?;
         if stored != seen.progress {
             *seen = SeenProgress { progress: stored.clone(), since: self.world.mono() };
@@ -127,6 +129,7 @@ impl Sharded {
         {
             return Ok(false);
         }
+
         let progress = Progress { epoch: map.epoch, mover, ..stored.unwrap_or_default() };
         let mut run = Run { store: self, map, progress, reported: self.world.mono() };
         let result = run.all(&shards).await;
@@ -136,6 +139,7 @@ impl Sharded {
             }
             drop(run.save().await);
         }
+
         let is_done = result?.is_some() && self.advance(map, next).await?;
         if is_done && matches!(map.phase, Phase::Sweeping(_)) {
             tracing::info!(epoch = map.epoch + 1, "the keys of a sharded store have moved");
@@ -153,6 +157,7 @@ impl Run<'_> {
                 self.progress.shard.clone_from(shard);
                 self.progress.after = None;
             }
+
             // The token of a store may not outlast its restart, so only a whole pass that finds nothing to do counts.
             loop {
                 let is_whole = self.progress.after.is_none();
@@ -185,6 +190,7 @@ impl Run<'_> {
                 .await
                 .inspect_err(|_| self.progress.after = None)?;
             self.progress.examined += page.entries.len() as u64;
+
             let work = async {
                 match self.map.phase {
                     Phase::Moving(_) => self.copy(shard, page.entries).await,
@@ -199,12 +205,14 @@ impl Run<'_> {
             if count > 0 {
                 self.progress.failure = None;
             }
+
             if is_of_markers {
                 self.progress.after = None;
             } else {
                 self.progress.handled += count;
                 self.progress.after.clone_from(&after);
             }
+
             if store.world.mono().since(self.reported) >= REPORT_INTERVAL {
                 if store
                     .progress(self.map)
@@ -215,6 +223,7 @@ impl Run<'_> {
                 }
                 self.save().await?;
             }
+
             if after.is_none() {
                 return Ok(Some(handled));
             }
@@ -235,6 +244,7 @@ impl Run<'_> {
                 groups.entry(&map.layout.place(shard_key).shard).or_default().push(key);
             }
         }
+
         Ok(try_join_all(groups.into_iter().map(|(target, keys)| store.copy(map, target, keys)))
             .await?
             .into_iter()
@@ -255,12 +265,14 @@ impl Run<'_> {
                     .placed(&entry.key, map.places_actors)
                     .is_some_and(|key| map.layout.place(key).shard != shard)
         };
+
         let changes: Vec<_> = entries
             .into_iter()
             .filter(|entry| are_markers || has_left(entry))
             .map(|entry| Change::Delete(Delete::new(entry.key)))
             .collect();
         let count = changes.len() as u64;
+
         // While a shard is unavailable, the old keys may be the only ones that are left.
         let (true, Some(guard)) = (store.spread(map).await?, store.guard(shard, map).await?) else {
             return Ok(None);

@@ -42,6 +42,7 @@ impl Units {
                 }
             }
         }
+
         let unit = |keys: String| {
             let place = Place { keys: keys.clone(), ..layout.range_at(&keys).clone() };
             Unit {
@@ -50,6 +51,7 @@ impl Units {
                 cost: if costs.is_some() { 0.0 } else { 1.0 },
             }
         };
+
         let mut units: Vec<_> = starts.into_iter().map(unit).collect();
         for (position, cost) in costs.into_iter().flatten() {
             let at = units.partition_point(|unit| unit.place.keys <= *position).saturating_sub(1);
@@ -95,10 +97,12 @@ impl Units {
             .iter()
             .zip(&lacks)
             .all(|(shard, lack)| shard.weight == 0 || lack.abs() <= tolerance * goal(shard));
+
         // What a shard lacks only by earlier rounding is not worth a move.
         let is_taker: Vec<_> =
             lacks.iter().map(|lack| *lack >= total / self.0.len() as f64).collect();
         let mut to = 0;
+
         // First what brings both shards nearer to their goals, then what rounding has left.
         for is_strict in [true, false] {
             for unit in self.0.iter_mut().rev().filter(|unit| unit.shard == unit.place.shard) {
@@ -116,6 +120,7 @@ impl Units {
                         .max_by(|left, other| lacks[*left].total_cmp(&lacks[*other]))
                         .unwrap_or(from);
                 }
+
                 let surplus = -lacks[from];
                 let lack = lacks[to];
                 let helps = if is_strict {

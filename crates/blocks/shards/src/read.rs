@@ -24,6 +24,7 @@ impl Sharded {
                 None => format!("the key {key:?} is not one of the app that the shards belong to"),
             })
         };
+
         self.recent.note(
             self.prefix
                 .placed(&stored, self.is_for_actors)
@@ -45,6 +46,7 @@ impl Sharded {
                     None => continue,
                 }
             }
+
             let places: Vec<_> =
                 keys.iter().map(|key| map.layout.place(self.shard_key(key))).collect();
             let mut groups = BTreeMap::<&str, Vec<String>>::new();
@@ -52,6 +54,7 @@ impl Sharded {
                 .iter()
                 .zip(keys)
                 .for_each(|(place, key)| groups.entry(&place.shard).or_default().push(key.clone()));
+
             let replies =
                 try_join_all(groups.iter().map(|(shard, keys)| self.read_at(map, shard, keys)))
                     .await?;
@@ -80,11 +83,13 @@ impl Sharded {
             }
             Err(error) => return Err(error),
         };
+
         let (items, now) = self.guarded(shard)?.get_with_guard(&self.guard_key, keys).await?;
         if now.as_deref() != Some(&*etag) {
             self.forget(shard, &etag);
             return Ok(None);
         }
+
         let placed = |(key, item): (&String, Option<Item>)| {
             Some(with_epoch(item?, map.layout.place(self.shard_key(key))))
         };

@@ -51,6 +51,7 @@ impl Sharded {
             {
                 return Err(ApplyError::EtagMismatch { key: id.to_owned() });
             }
+
             let mut groups = BTreeMap::<&str, Vec<Change>>::new();
             for change in changes.drain(..) {
                 groups
@@ -61,6 +62,7 @@ impl Sharded {
             if groups.len() > 1 && !has_effect {
                 Box::pin(self.check_etags(groups.values().flatten().collect())).await?;
             }
+
             let results = join_all(
                 groups.iter().map(|(shard, changes)| self.write_at(map, shard, changes, deadline)),
             )
@@ -116,6 +118,7 @@ impl Sharded {
             }
             (Err(error), _) => return Err(error.before_write()),
         };
+
         let mut changes = changes.to_vec();
         for (key, etag) in changes.iter_mut().map(Change::key_and_etag) {
             let Some(client_etag) = etag.as_deref().filter(|etag| !etag.is_empty()) else {
@@ -135,6 +138,7 @@ impl Sharded {
             };
             *etag = Some(shard_etag.to_owned());
         }
+
         // Until keys have moved, runtimes may still use the store directly, and know an inbox id only by its old key.
         let is_shared = map.adopted_at_ms > 0 && map.layout.version == 0;
         let twin_of = |change: &Change| match change {
@@ -144,6 +148,7 @@ impl Sharded {
             )),
             _ => None,
         };
+
         let twin = if is_shared { changes.iter().find_map(twin_of) } else { None };
         changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
         match (self.commit((shard, &guard), changes, deadline).await, twin) {
@@ -187,6 +192,7 @@ impl Sharded {
         for (key, _) in changes.iter_mut().map(Change::key_and_etag) {
             *key = self.checked(key).map_err(GetError::before_write)?;
         }
+
         let is_immovable = |key: &str| key.len() > KEY_BYTES_MAX || key.contains('\0');
         if changes.iter().any(|change| matches!(change, Change::Set(set) if is_immovable(&set.key)))
         {
@@ -195,6 +201,7 @@ impl Sharded {
             );
             return Err(ApplyError::Refused(Refusal::unsupported(why)));
         }
+
         if is_atomic && let Some((last, others)) = changes.split_last() {
             let last_key = self.shard_key(last.key());
             if let Some(other) = others
@@ -207,6 +214,7 @@ impl Sharded {
                 ))));
             }
         }
+
         let written =
             within(&*self.world, deadline, Box::pin(self.write(changes, is_atomic, deadline)))
                 .await;

@@ -44,6 +44,7 @@ impl Sharded {
                         samples.push((rank, shard_key.to_owned(), bytes as f64));
                     }
                 }
+
                 if samples.len() > SAMPLES_MAX {
                     halvings += 1;
                     samples.retain(|(rank, ..)| *rank >= halvings);
@@ -55,6 +56,7 @@ impl Sharded {
                 self.world.sleep(Duration::ZERO).await;
             }
         }
+
         let bytes: f64 = samples.iter().map(|(.., bytes)| bytes).sum();
         let requests = self.recent.sample(&*self.world);
         let share = 1.0 / requests.len() as f64;

@@ -68,6 +68,7 @@ impl Site {
                     version.base64 = None;
                 }
             }
+
             let event_id = format!("conflict-{id:x}-{}-{}", at.revision, at.index);
             let metadata = [
                 ("cloudevent.id", &*event_id),
@@ -75,12 +76,14 @@ impl Site {
                 ("cloudevent.subject", &conflict.key),
                 (names::MESSAGE_ID, &event_id),
             ];
+
             let event = NewMessage {
                 data: serde_json::to_vec(&conflict).unwrap_or_default().into(),
                 content_type: names::JSON.to_owned(),
                 metadata: metadata.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
                 ..NewMessage::default()
             };
+
             let trace = Trace::root(self.world(), host.settings.sampling_rate.get());
             let publishing = async {
                 let topic = Topic::find(&host, broker, topic)?;
@@ -91,6 +94,7 @@ impl Site {
                 .await
                 .map_err(|fault| SiteError::link(fault.message()))?;
         }
+
         self.run(|tx, _| async move {
             tx.put(&ANNOUNCED, key, &Position::of(id, *last, 0), None);
             Ok(true)

@@ -79,6 +79,7 @@ impl Lifecycle for SitesBlock {
             .map(|component| Arc::clone(&component.shared))
             .collect();
         running.iter().for_each(|shared| shared.stop.cancel());
+
         let stopped =
             join_all(running.iter().map(|shared| shared.stopped.clone().cancelled_owned()));
         Box::pin(async {

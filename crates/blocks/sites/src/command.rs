@@ -124,6 +124,7 @@ fn print(format: OutputFormat, status: &SiteStatus) {
     if format != OutputFormat::Table {
         return output::document(format, status);
     }
+
     let writer = status.writer.as_deref().unwrap_or("every site");
     output::line(&format!(
         "This is {}; {writer} takes writes; conflicts so far: {}.",
@@ -133,6 +134,7 @@ fn print(format: OutputFormat, status: &SiteStatus) {
         .catching_up_with
         .iter()
         .for_each(|peer| output::line(&format!("It is copying the data of {peer}.")));
+
     let columns = [
         Column("PEER", "site"),
         Column("CONNECTED", "connected"),
@@ -147,6 +149,7 @@ fn conflicts(format: OutputFormat, all: &[SiteConflict]) {
     if format != OutputFormat::Table {
         return output::rows(format, &[Column("KEY", "key")], all);
     }
+
     let rows = all.iter().flat_map(|conflict| {
         let key =
             conflict.field.iter().fold(conflict.key.clone(), |key, field| format!("{key}/{field}"));
@@ -154,6 +157,7 @@ fn conflicts(format: OutputFormat, all: &[SiteConflict]) {
             Json::of(version).with("key", Json::of(&key)).with("read", Json::of(&(at == 0)))
         })
     });
+
     let columns = [
         Column("KEY", "key"),
         Column("SITE", "site"),

@@ -92,6 +92,7 @@ impl Shared {
         let site = &*self.site;
         let store = &self.site.settings.store;
         self.warn_of_former_keys().await;
+
         let links = |slot: Slot| {
             let shared = Arc::clone(&self);
             async move {
@@ -115,6 +116,7 @@ impl Shared {
                     .await;
             }
         };
+
         let announcing = async {
             if self.conflict_topic.is_some() {
                 let group = format!("{store}/{}", self.prefix);
@@ -123,6 +125,7 @@ impl Shared {
                     .await;
             }
         };
+
         let member = format!("{:016x} {}", site.world().random(), self.topology());
         let slots = Slots::new(&site.space, "site links", store, 1).with_member(&member);
         let answering = async {
@@ -211,6 +214,7 @@ impl Shared {
             }
             _ => &[],
         };
+
         let problems = peers.iter().filter_map(|peer| {
             let problem = match (&peer.cause, Duration::from_millis(peer.lag_ms)) {
                 (Some(cause), _) => {
@@ -238,6 +242,7 @@ impl Shared {
                     .about("target", store),
             )
         });
+
         let ahead = self.site.space.now().since(host.world.host_wall());
         let clock = (ahead >= LAG_REPORTED).then(|| {
             let what = format!("the time of {store} is {} s ahead of the clock, so lifetimes and the order of writes differ between sites", ahead.as_secs());
@@ -245,6 +250,7 @@ impl Shared {
                 .cause("a clock of this site has been ahead, and the time of a store never goes back")
                 .next("outrigger clock show")
         });
+
         let disagreement = self.disagreement.lock().clone().map(|what| {
             ListedProblem::new(Severity::Error, "site-settings-differ", &app, what)
                 .cause("components of one name are one store, in all apps and namespaces that share Outrigger's store")

@@ -44,6 +44,7 @@ impl Site {
             }
             Ok(Floor { position: self.log_end(&tx, id).await?, vector: view.vector })
         };
+
         let mut position = self.run(moment).await?.position;
         let mut rest = Some(VERSIONS.range(&self.name));
         link.send(Body::Copy(true)).await?;
@@ -54,6 +55,7 @@ impl Site {
                 })
                 .await?;
             rest = rest_after(range, &page);
+
             let mut sent = Versions::default();
             for row in page.entries {
                 let (_, kind, key, member, _) = VERSIONS.decode_key(&row.key)?;
@@ -64,6 +66,7 @@ impl Site {
             }
             link.send(Body::Versions(sent)).await?;
         }
+
         let end = self.run(moment).await?;
         let mut has_more = !Bug::CopyWithoutReplay.is_planted();
         while has_more {
@@ -80,6 +83,7 @@ impl Site {
             position = batch.position;
             link.send(Body::Entries(batch)).await?;
         }
+
         link.send(Body::Copied(end)).await?;
         loop {
             link.receive().await?;
@@ -106,6 +110,7 @@ impl Site {
                     other.peer
                 )));
             }
+
             state.copy =
                 Some(Copying { peer: peer.to_owned(), token, at_ms: now.0, ..Copying::default() });
             tx.write(Write::DeleteRange { range: STAGED.range(&self.name) });
@@ -119,6 +124,7 @@ impl Site {
         );
         link.send(Body::Copy(true)).await?;
         while !matches!(link.receive().await?, Body::Copy(_)) {}
+
         loop {
             let body = &link.receive().await?;
             self.run(|tx, view| self.stage(tx, view, id, token, body)).await?;
@@ -194,6 +200,7 @@ impl Site {
                 let Some(copy) = view.state.copy.filter(|copy| copy.merging.is_some()) else {
                     return Ok(None);
                 };
+
                 let mut rows = Vec::new();
                 let mut last = None::<Row>;
                 for table in [&VERSIONS, &STAGED] {
@@ -224,6 +231,7 @@ impl Site {
             return Ok(());
         }
         let Some(theirs) = &copy.merging else { return Ok(()) };
+
         let origins = &view.origins();
         let is_union = Bug::MergeAsUnion.is_planted();
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
@@ -238,6 +246,7 @@ impl Site {
             for id in replaced_ids {
                 local.remove(row, id);
             }
+
             let is_known = local.of(row).next().is_some();
             let new: Vec<_> =
                 staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
@@ -249,6 +258,7 @@ impl Site {
             }
         }
         local.write(&tx, Some(view.id)).await?;
+
         let mut state = view.state;
         state.conflicts += local.report(&tx);
         state.copy = last.map(|last| Copying { merged: Some(last.clone()), ..copy.clone() });

@@ -16,6 +16,7 @@ impl Site {
         others
             .filter_map(|other| view.state.first_met.get(other))
             .for_each(|vector| awaited.join(vector));
+
         let store = self.settings.store.clone();
         let site = self.settings.site.clone();
         Body::Hello(Hello {

@@ -49,6 +49,7 @@ impl Site {
             .filter(|position| position.site == peer.id)
             .unwrap_or_default();
         link.send(Body::Has(Floor { position, vector: view.vector })).await?;
+
         let mut acknowledged = world.mono();
         let mut heard = None::<Mono>;
         loop {
@@ -63,9 +64,11 @@ impl Site {
                 batch.entries.extend(entries);
                 batch.position = position;
             }
+
             if heard.is_some_and(|at| world.mono().since(at) >= NOTE_INTERVAL_MAX) {
                 self.check_alone(peer).await?;
             }
+
             let vector = loop {
                 let batch = &batch;
                 match self.run(|tx, view| self.apply(tx, view, (peer, id), batch)).await? {
@@ -80,6 +83,7 @@ impl Site {
                     }
                 }
             };
+
             if heard.is_none_or(|at| world.mono().since(at) >= NOTE_INTERVAL_MAX) {
                 self.note_heard(&peer.site).await?;
                 heard = Some(world.mono());
@@ -107,6 +111,7 @@ impl Site {
             return Ok(());
         }
         *self.shared_name.lock() = Some((peer.site.clone(), self.world().mono()));
+
         let why = format!("two running sites are called {}: stop or rename one", peer.site);
         tracing::error!(store = self.settings.store, "{why}");
         Err(SiteError::Link(why))
@@ -123,6 +128,7 @@ impl Site {
         if view.is_merging() {
             return Ok(Applied::Later);
         }
+
         let mut vector = view.vector.clone();
         let mut new = Vec::new();
         let mut jump = None;
@@ -142,6 +148,7 @@ impl Site {
             vector.add(entry.origin.id, entry.origin.revision);
             new.push(entry);
         }
+
         let mut state = view.state.clone();
         let changed: BTreeSet<_> =
             new.iter().flat_map(|entry| &entry.changes).map(|change| change.row.clone()).collect();
@@ -156,6 +163,7 @@ impl Site {
             rows.write(&tx, Some(id)).await?;
             state.conflicts += rows.report(&tx);
         }
+
         if jump.is_none() {
             state.positions.insert(peer.site.clone(), batch.position);
         }
@@ -174,6 +182,7 @@ impl Site {
             if view.vector.get(view.id) == seen {
                 return Ok(());
             }
+
             let mut versions = self.rows(&tx, &VERSIONS, rows.clone(), &view.origins()).await?;
             for row in rows {
                 if versions
@@ -183,6 +192,7 @@ impl Site {
                     versions.check(row);
                 }
             }
+
             match versions.report(&tx) {
                 0 => Ok(()),
                 count => {
@@ -216,6 +226,7 @@ impl Site {
                 lacking = now;
                 until = Deadline::after(world, JUMP_TIMEOUT);
             }
+
             if until.expired(world.mono()) || within(world, until, changes.changed()).await.is_err()
             {
                 return Ok(false);

@@ -49,6 +49,7 @@ impl Site {
         if let Err(error) = Box::pin(noting).await {
             return error;
         }
+
         let error = rolled_back(&self.settings.site);
         self.note_failure(peer, &error.to_string()).await;
         error

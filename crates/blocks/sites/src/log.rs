@@ -38,6 +38,7 @@ impl Site {
             position = floor.position;
         }
         position.site = id;
+
         let page = tx
             .scan(
                 &LOG.range_after(&self.name, position.stamp()),
@@ -45,6 +46,7 @@ impl Site {
                 Direction::Forward,
             )
             .await?;
+
         for row in page.entries {
             let (_, at) = LOG.decode_key(&row.key)?;
             let entry = LOG.decode(row.value.bytes)?;

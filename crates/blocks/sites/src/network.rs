@@ -84,6 +84,7 @@ impl Network {
             }
             world.sleep(RETRY).await;
         };
+
         let answer = async |socket: TcpStream| {
             socket.set_nodelay(true).ok()?;
             let accepting = TlsAcceptor::from(Arc::clone(&self.server)).accept(socket);
@@ -94,6 +95,7 @@ impl Network {
                     .ok()?;
             Some(over(stream, world, |link| site.answer(link)).await)
         };
+
         let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
@@ -135,12 +137,14 @@ impl Network {
                     .is_some_and(|at| at > since && site.space.now().since(at) < SERVED_WITHIN)
             })
         };
+
         let mut ended = site.space.now();
         loop {
             if !follows && is_served(ended).await {
                 world.sleep(KEEP_ALIVE_INTERVAL).await;
                 continue;
             }
+
             let connecting = async {
                 let socket = TcpStream::connect(&**address).await?;
                 socket.set_nodelay(true)?;
@@ -148,6 +152,7 @@ impl Network {
                     .connect(self.client.1.clone(), socket)
                     .await
             };
+
             let connected =
                 within(world, Deadline::after(world, HANDSHAKE_WITHIN), Box::pin(connecting)).await;
             let why = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
@@ -204,6 +209,7 @@ async fn over<F: Future<Output = SiteError>>(
         Err(error) = read(reader, received, &mut has_peer_ended, world) => error,
         Err(error) = &mut writing => error,
     };
+
     // What has arrived may say why.
     match within(world, Deadline::after(world, RETRY), using).await {
         Ok(SiteError::Link(why)) if has_peer_ended => why,

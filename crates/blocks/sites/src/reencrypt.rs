@@ -40,6 +40,7 @@ impl Site {
             visit_value(&Row { kind: kind.into(), key, member }, &mut stored.content);
             Ok(stored.encode_record())
         };
+
         // Staged versions become versions, and those become conflicts.
         let tables: [(_, Visit<'_>); 4] = [
             (STAGED.range(&self.name), &|scanned, visit_value| {
@@ -64,6 +65,7 @@ impl Site {
                 Ok(conflict.encode_record())
             }),
         ];
+
         let mut total = Counts::default();
         for (range, visit) in tables {
             let mut rest = Some(range);
@@ -106,6 +108,7 @@ impl Site {
                         }
                     }
                 })?;
+
                 if let Some(why) = failure {
                     return abort(SiteError::Link(why));
                 } else if written > before && !is_dry_run {
@@ -129,6 +132,7 @@ impl Site {
         if encryption.is_current(&old) || old.data.is_empty() {
             return Ok(false);
         }
+
         let Item { data, content_type, .. } = encryption.decrypt(old)?;
         let mut changes = [Change::Set(Set { content_type, ..Set::new("", data) })];
         encryption.encrypt(&mut changes)?;

@@ -116,6 +116,7 @@ impl Site {
             }
             by_row.insert(row, versions);
         }
+
         Ok(Rows {
             site: self,
             table,
@@ -248,6 +249,7 @@ impl Rows<'_> {
         {
             return;
         }
+
         let mut versions = self.site.distinct(self.live(row));
         if versions.len() > 1 {
             versions
@@ -282,6 +284,7 @@ impl Rows<'_> {
             if let Some(content) = &change.content {
                 self.insert(&change.row, origin.clone(), content.clone());
             }
+
             // A site that writes a key again and again has one conflict with each value that it has not seen.
             let kept: Vec<_> = self.of(&change.row).map(dot).collect();
             let is_outdated = |conflict: &mut Conflict| {
@@ -290,6 +293,7 @@ impl Rows<'_> {
                         version.origin.id == origin.id || kept.contains(&dot(version))
                     })
             };
+
             if self.conflicts.extract_if(.., is_outdated).count() > 0
                 || change.content.is_some() && !self.losers(&change.row).is_subset(&lost)
             {

@@ -50,6 +50,7 @@ impl Site {
             return Err(self.note_rolled_back(&peer.site, id).await);
         };
         Box::pin(self.note_in_step(&peer.site)).await?;
+
         let mut noted = None::<(Mono, Floor)>;
         let mut sent = None::<Mono>;
         let mut received = None;
@@ -68,6 +69,7 @@ impl Site {
                     _ => return Err(unexpected()),
                 }
             }
+
             let is_due = |(at, old): &(Mono, Floor)| {
                 world.mono().since(*at)
                     >= if *old == has { NOTE_INTERVAL_MAX } else { NOTE_INTERVAL_MIN }
@@ -77,6 +79,7 @@ impl Site {
                 noted = Some((world.mono(), has.clone()));
                 is_fresh = false;
             }
+
             let reading = self.run(|tx, view| async move {
                 view.expect(id)?;
                 self.read_log(&tx, id, (position, None), bytes_max).await
@@ -94,9 +97,11 @@ impl Site {
                 link.send(Body::Entries(batch)).await?;
                 sent = Some(world.mono());
             }
+
             if !has_more {
                 world.sleep(LINGER).await;
             }
+
             let next = async {
                 tokio::select! {
                     biased;
@@ -104,6 +109,7 @@ impl Site {
                     _ = changes.changed() => Ok(None),
                 }
             };
+
             let until = Deadline(sent.unwrap_or(Mono(0)).plus(if has_more {
                 Duration::ZERO
             } else {

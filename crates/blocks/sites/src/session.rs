@@ -68,6 +68,7 @@ impl Session {
         if wanted.revisions.is_empty() || wanted.is_within(&site.look().await?.vector) {
             return Ok(());
         }
+
         let mut changes = site.space.watch(KeyRange::prefix(STATE.key(&site.name)));
         let waiting = async {
             while !wanted.is_within(&site.look().await?.vector) {
@@ -75,6 +76,7 @@ impl Session {
             }
             Ok(())
         };
+
         let behind = |_| {
             let why = format!(
                 "the site {} does not have all writes of the request's context yet",
@@ -101,6 +103,7 @@ impl Session {
                 read(tx, view).await.map(Some)
             }
         };
+
         let deadline = Deadline::after(site.world(), WAIT_MAX);
         while !deadline.expired(site.world().mono()) {
             if let Some(result) = site.run(attempt).await? {
@@ -108,6 +111,7 @@ impl Session {
             }
             site.world().sleep(COPY_POLL_INTERVAL).await;
         }
+
         let why = format!(
             "the site {} is still copying the data of a peer; if that is gone for good, remove it from peers",
             site.settings.site
@@ -164,6 +168,7 @@ impl Session {
                 .filter_map(|row| self.value(&row, &versions.live(&row)).map(|item| (row, item)));
             Ok((values.collect(), next, view.client_context()))
         });
+
         let (values, next, context) = reading.await.map_err(SiteError::of_read)?;
         self.note(context, 0).await;
         Ok((values, next))
@@ -199,6 +204,7 @@ impl Session {
                 "a write to a replicated store has at most 16 MiB".to_owned(),
             )));
         }
+
         self.catch_up().await.map_err(SiteError::of_write)?;
         if !edits.is_empty() {
             self.note(self.site.write(edits, deadline).await.map_err(SiteError::of_write)?, 0)

@@ -236,6 +236,7 @@ impl Site {
                 None => Box::pin(self.rename(&tx)).await.map(|()| None),
             }
         };
+
         loop {
             let (done, committed) = Box::pin(self.space.transact(deadline, attempt))
                 .await
@@ -284,6 +285,7 @@ impl Site {
             ANNOUNCED.range(name),
         ];
         let keys = [IDENTITY.key(name), LAST_WRITE.key(name), FLOOR.key(name)];
+
         // It may have forgotten its own demotion.
         let value = State { is_restored: true, ..State::default() }.encode_record();
         let writes = ranges

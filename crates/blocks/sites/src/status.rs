@@ -24,6 +24,7 @@ impl Site {
             for peer in &self.settings.peers {
                 peers.push(self.peer(&tx, view.id, peer).await?);
             }
+
             Ok(SiteStatus {
                 site: self.settings.site.clone(),
                 writer: self.writer(&tx, &view).await?,
@@ -51,6 +52,7 @@ impl Site {
         let position = if has.position.site == id { has.position } else { Position::default() };
         let batch = self.read_log(tx, id, (position, None), BATCH_BYTES).await?.batch;
         let oldest = batch.entries.iter().find(|entry| !entry.is_within(&has.vector));
+
         // Of what is trimmed, only the time of the last acknowledgement is known.
         let since = oldest
             .map(|entry| Some(entry.at_ms).filter(|at| *at > 0).unwrap_or(acknowledged.at_ms))
@@ -62,6 +64,7 @@ impl Site {
             _ => "it has confirmed nothing lately; a large write or a copy may be under way"
                 .to_owned(),
         };
+
         Ok(PeerStatus {
             site: name.to_owned(),
             connected: is_connected,

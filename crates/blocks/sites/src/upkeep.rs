@@ -63,6 +63,7 @@ impl Site {
                         .vector,
                 );
             }
+
             let page = tx.scan(&LOG.range(&self.name), 1_000, Direction::Forward).await?;
             let mut floor = None::<Floor>;
             for row in page.entries {
@@ -75,6 +76,7 @@ impl Site {
                 {
                     return Ok((view.id, floor, false));
                 }
+
                 let floor = floor.get_or_insert_default();
                 floor.position = Position::of(view.id, at, entry.origin.stamp);
                 match &entry.jump {
@@ -157,6 +159,7 @@ impl Site {
                 self.store(&tx, &State { is_restored: false, first_met, ..view.state.clone() })
                     .await?;
             }
+
             let until = (!is_forced).then(|| self.space.now().plus(REQUEST_LIFETIME));
             if old != *this_site {
                 self.edit(
@@ -168,6 +171,7 @@ impl Site {
             }
             Ok(old)
         });
+
         let old = asking.await?;
         let until = Deadline::after(world, REQUEST_LIFETIME + 4 * PAUSE);
         while self.run(|tx, view| async move { self.writer(&tx, &view).await }).await?.as_ref()

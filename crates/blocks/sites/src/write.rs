@@ -49,6 +49,7 @@ impl Site {
                 );
                 return abort(SiteError::Refused(Refusal(&codes::PASSIVE, why)));
             }
+
             let peers = &self.settings.peers;
             if self.settings.writer.is_some()
                 && (view.state.is_restored && !peers.is_empty() || view.behind(peers).is_some())
@@ -58,6 +59,7 @@ impl Site {
             }
             self.edit(&tx, &view, edits).await.map(|()| view)
         };
+
         let (view, revision) = self.transact(deadline, body).await?;
         let mut context = view.client_context();
         context.add(view.id, revision);
@@ -71,6 +73,7 @@ impl Site {
         if !is_long(&context) {
             return context;
         }
+
         let long = &context;
         let body = |tx: Tx, mut view: View| async move {
             if !long.is_within(&view.context()) {
@@ -83,6 +86,7 @@ impl Site {
             view.state.implied.revisions.remove(&view.id);
             self.store(&tx, &view.state).await.map(|()| (Vector::default(), Some(view.id)))
         };
+
         match Box::pin(self.transact(self.deadline(), body)).await {
             Ok(((mut short, writer), revision)) => {
                 writer.into_iter().for_each(|id| short.add(id, revision));
@@ -100,6 +104,7 @@ impl Site {
             let why = rolled_back(&self.settings.site).to_string();
             return abort(SiteError::Refused(Refusal(&codes::ROLLED_BACK, why)));
         }
+
         let origins = view.origins();
         let rows = self
             .rows(tx, &VERSIONS, edits.iter().map(|edit| edit.row.clone()).collect(), &origins)
@@ -112,6 +117,7 @@ impl Site {
             if content.is_some() {
                 self.check_encryption(row)?;
             }
+
             let mut change = Replacement {
                 row: row.clone(),
                 replaced: Vector::default(),
@@ -129,6 +135,7 @@ impl Site {
                     change.replaced.add(version.origin.id, version.origin.revision)
                 });
             }
+
             // Without a condition, writes of one key at one site do not conflict.
             let checked = origins.iter().filter(|id| {
                 *condition != Condition::Nothing || **id != view.id && !row.is_counter()
@@ -137,6 +144,7 @@ impl Site {
             changes.insert(row, change);
         }
         try_join_all(read.iter().map(|key| tx.get_raw(key))).await?;
+
         let now = self.space.now();
         let origin = Origin {
             id: view.id,
@@ -144,11 +152,13 @@ impl Site {
             site: self.settings.site.clone(),
             stamp: logical::stamp(self.world(), now).to_bits(),
         };
+
         for Replacement { row, replaced, content } in changes.values() {
             replaced
                 .revisions
                 .keys()
                 .for_each(|id| tx.write(Write::Delete { key: self.key(&VERSIONS, row, *id) }));
+
             let key = self.key(&VERSIONS, row, view.id);
             tx.write(match content.clone() {
                 Some(content) => {
@@ -162,6 +172,7 @@ impl Site {
                 None => Write::Delete { key },
             });
         }
+
         if changes.values().all(|change| change.content.is_none()) {
             tx.making_room();
         }
@@ -181,6 +192,7 @@ impl Site {
         {
             return Ok(());
         }
+
         let is_refused = self.is_encrypted_only.get_or_init(|| {
             tracing::warn!(
                 store = self.settings.store,

@@ -39,6 +39,7 @@ mod tests {
             "shop||Cart||7||total",
             "eu/shop||Cart||7||total",
         ];
+
         let selected = |prefix: &str| {
             let app = AppKeys { prefix: prefix.to_owned(), actor_prefix: "eu/shop||".to_owned() };
             Vec::from_iter(keys.into_iter().filter(|key| app.contains(key)))

@@ -57,6 +57,7 @@ impl Guard {
         {
             return Err(TransactError::Refused(ApplyError::SomeEtagMismatch));
         }
+
         let mut holds = true;
         for key in &self.absent {
             holds &= tx.get_raw(key).await?.is_none();
@@ -138,6 +139,7 @@ impl Store {
         if is_blind && !plan.writes.is_empty() {
             return self.commit_blind(plan.writes, deadline).await;
         }
+
         let plan = &plan;
         let body = |tx: Tx| async move {
             plan.guard.check(&tx).await?;
@@ -148,12 +150,14 @@ impl Store {
                     return Err(TransactError::Refused(ApplyError::Fenced { what, token }));
                 }
             }
+
             self.check(&plan.conditions, &tx).await?;
             for write in &plan.writes {
                 tx.write(write.clone());
             }
             Ok(())
         };
+
         // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
         let transaction = Box::pin(self.space().transact::<_, ApplyError, _, _>(deadline, body));
         let ((), committed) = transaction.await.map_err(TransactError::into_error)?;
@@ -177,6 +181,7 @@ impl Store {
         if changes.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
+
         let now = self.space().now();
         // One stamp for all changes: they become visible together.
         let stamp = logical::stamp(&**self.space().world(), now);
@@ -186,6 +191,7 @@ impl Store {
             fences: Vec::new(),
             guard: Guard::default(),
         };
+
         for change in changes {
             let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;
             if let Some(expected) = expected(&change)? {
@@ -240,6 +246,7 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
     let content_type = set.content_type.unwrap_or_default();
     let entry =
         Entry { data: set.data, content_type, stamp: stamp.to_bits(), original_revision: 0 };
+
     // Checked before encoding, so that a value over the limit is not copied first.
     let bytes = entry.encoded_len();
     if bytes > limits::VALUE_BYTES_MAX {

@@ -55,6 +55,7 @@ fn subtotal(item: Option<Item>, encryption: &Encryption) -> Result<i64, GetError
             may_retry: false,
         })
     })?;
+
     serde_json::from_slice(&item.data).map_err(|_| {
         StoreFault::Damaged(
             "a stripe of the counter is no number; if it is encrypted, the component lacks the key"
@@ -109,6 +110,7 @@ impl Tally {
             in_row: row.unwrap_or(0),
             ends_at,
         };
+
         let has_ended = ends_at.is_none() && store.has_counter_lifetimes();
         for (at, item) in items.into_iter().enumerate() {
             let Some(item) = item else { continue };
@@ -285,6 +287,7 @@ impl Striped {
                 // Writing this stripe would take its lifetime away.
                 continue;
             }
+
             let etag = found.as_ref().map(|item| item.etag.clone());
             let number = subtotal(found, &self.encryption).map_err(GetError::before_write)?;
             let mut changes =
@@ -365,6 +368,7 @@ impl Additions {
                 batch
             };
             let Some(last) = batch.iter().max_by_key(|addition| addition.deadline) else { return };
+
             let sum = batch.iter().fold(0, |sum: i64, addition| sum.wrapping_add(addition.delta));
             let result = last.counter.add(sum, None, last.deadline).await;
             batch.into_iter().for_each(|addition| drop(addition.answer.send(result.clone())));

@@ -172,6 +172,7 @@ impl EncryptionMark {
             (None, Some(_)) => Some(Writes::Allowed),
             (None, None) => Some(self.look(deadline).await?),
         };
+
         if let Some(writes) = writes {
             let is_refused = writes == Writes::Refused;
             let was_refused = self.is_refused.swap(is_refused, Ordering::AcqRel);
@@ -278,11 +279,13 @@ impl EncryptionMark {
                 None => Ok(()),
             }
         };
+
         let result = self.in_all_places(put, deadline).await;
         // A renewal that fails leaves the mark as it was.
         if result.is_ok() || !self.has_been_seen() {
             self.is_unset.store(result.is_err(), Ordering::Release);
         }
+
         match result {
             Ok(_) => Some(Writes::Allowed),
             Err(error) if rejects_the_key(&error) => {
@@ -327,6 +330,7 @@ impl EncryptionMark {
         if self.encryption.is_external {
             return Ok(false);
         }
+
         let listing = self.store.list(&self.prefix, None, SAMPLE_ENTRIES);
         let page = match within(&*self.world, deadline, listing).await.map_err(|_| no_response())? {
             Ok(page) => page,

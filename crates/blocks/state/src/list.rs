@@ -28,6 +28,7 @@ impl Store {
         if range.is_empty() {
             return Ok(Listing::default());
         }
+
         let limit = limit.clamp(1, limits::PAGE_ENTRIES_MAX);
         let snapshot = self.space().snapshot(Level::Linearizable).await?;
         let page = snapshot.scan(&range, limit, Direction::Forward).await?;

@@ -13,6 +13,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
         let Tail(key) = row.part()?;
         return Ok(of_key(first, &key));
     }
+
     if row.table == MARKS.number() {
         let mut ownership =
             Ownership::new("semantic-locks", first.clone(), Owner::namespace_of(&first));
@@ -21,6 +22,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
             Some(AppName::new(namespace, &MARKS.decode(row.value.clone())?.app_id).storage_name());
         return Ok(ownership);
     }
+
     if row.table == INVALIDATIONS.number() {
         return Ok(Ownership::of_store());
     }

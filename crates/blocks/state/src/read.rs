@@ -69,6 +69,7 @@ impl Store {
         if keys.len() > KEYS_PER_READ_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
+
         let stored = keys
             .iter()
             .map(|key| self.stored_key(key))

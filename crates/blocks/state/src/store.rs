@@ -73,6 +73,7 @@ impl Store {
         if !self.is_live(&value) {
             return Ok(None);
         }
+
         let entry = ENTRIES.decode(value.bytes)?;
         let stamp = HybridStamp::from_bits(entry.stamp);
         // Advance the hybrid clock: everything that the reader does next is stamped later.

@@ -152,11 +152,13 @@ impl Stream {
             )));
         }
         events.iter().try_for_each(NewEvent::check)?;
+
         let view = self.view().await?;
         let (head, revision) = self.head(&*view).await?;
         if head.is_deleted {
             return Err(StreamError::Deleted);
         }
+
         let keyed = key.map(|key| {
             // No id of an event has a control character.
             let id =
@@ -174,12 +176,14 @@ impl Stream {
             let position = self.span(&*view, version).await?.stamp(version);
             return Ok(Prepared::Repeat(Appended { version, position }));
         }
+
         if let Some(appended) = self.repeated(&*view, events).await? {
             return Ok(Prepared::Repeat(appended));
         }
         if expected.is_some_and(|expected| expected != head.version) {
             return Err(StreamError::Version(head.version));
         }
+
         let mut append = self.after((head, revision), events);
         append.others.extend(keyed.map(|(key, fingerprint)| Write::Put {
             key,
@@ -212,11 +216,13 @@ impl Stream {
         else {
             return Ok(None);
         };
+
         let span = self.span(view, known_id.version).await?;
         let duplicate = || StreamError::DuplicateId(id.clone(), known_id.version);
         if span.last + 1 - span.first != events.len() as u64 {
             return Err(duplicate());
         }
+
         let stamps: Vec<_> = named.iter().map(|(at, ..)| span.stamp(span.first + at)).collect();
         let stored = self.broker.read_kept(view, self.topic(), &stamps).await?;
         for (((at, _, event), known_id), stored) in named.iter().zip(&known_ids).zip(stored) {
@@ -255,6 +261,7 @@ impl Stream {
             };
             let mut data = Vec::with_capacity(512 + event.data.map_or(0, |json| json.get().len()));
             serde_json::to_writer(&mut data, &cloud_event).unwrap_or_default();
+
             let schema = event.metadata.get_key_value(names::SCHEMA_VERSION);
             messages.push(NewMessage {
                 data: data.into(),
@@ -271,6 +278,7 @@ impl Stream {
                 expires_at: None,
             }));
         }
+
         let count = u16::try_from(events.len()).unwrap_or(u16::MAX);
         let head = Head { version: head.version + u64::from(count), time_ms, is_deleted: false };
         Append {
@@ -334,6 +342,7 @@ impl Append {
             }
             Ok::<_, TransactError<StoreFault>>(is_unchanged)
         };
+
         let result = self.stream.broker.space().transact(deadline, body).await;
         let (is_done, committed) = result.map_err(TransactError::into_error)?;
         Ok(is_done.then(|| self.at(committed.revision)))

@@ -131,6 +131,7 @@ impl Commands for Command {
         | Delete { at, .. }
         | Progress { at, .. }
         | Rebuild { at, .. }) = &args.command;
+
         let client = &at.args.runtime.client(&context)?;
         let format = at.args.output.format();
         let pubsub = &*at.pubsub;
@@ -251,6 +252,7 @@ async fn read(
         let Some(next) = page.next else { break };
         query.from = Some(next).into();
     }
+
     let columns = [
         Column("VERSION", "streamversion"),
         Column("TIME", "time"),
@@ -295,6 +297,7 @@ async fn progress(
             context.world.sleep(PAUSE).await;
             continue;
         };
+
         let published = details.counts.published;
         let handled = details.counts.published.saturating_sub(group.lag);
         // A running dispatcher learns of a rebuild a moment later, so the first look does not count.
@@ -302,6 +305,7 @@ async fn progress(
             break details;
         }
         wanted.get_or_insert(published);
+
         let failing =
             if group.failed > 0 { format!("; failing: {}", group.failed) } else { String::new() };
         let paused = if group.paused { "; it is paused" } else { "" };
@@ -315,6 +319,7 @@ async fn progress(
         }
         context.world.sleep(PAUSE).await;
     };
+
     let published = details.counts.published;
     let rows = details.groups.iter().map(|group| {
         json!({
@@ -325,6 +330,7 @@ async fn progress(
             "paused": group.paused,
         })
     });
+
     let columns = [
         Column("GROUP", "group"),
         Column("HANDLED", "handled"),

@@ -36,6 +36,7 @@ impl Stream {
             } else if revision.is_none() {
                 return Ok(None);
             }
+
             let (broker, topic, _) = self.names.clone();
             let id = outrigger_server::fresh_id(&**self.broker.space().world());
             let attributes = [
@@ -45,6 +46,7 @@ impl Stream {
                 ("topic", topic),
                 ("tracestate", String::new()),
             ];
+
             let metadata = attributes.map(|(name, text)| (name.to_owned(), text)).into();
             let mut append = self.after(
                 (head, revision),
@@ -69,12 +71,14 @@ impl Stream {
             let mut spans = self.spans(&*self.view().await?, 0, 500).await?;
             let end = spans.first().map_or(0, |span| span.first + ERASED_AT_ONCE).min(last.version);
             spans.retain(|span| span.first < end);
+
             let Some(through) = spans.last().map(|span| span.last) else {
                 return Ok(self
                     .broker
                     .erase_failed(self.topic(), &self.names.2, last.position)
                     .await?);
             };
+
             let stamps = spans
                 .iter()
                 .flat_map(|span| (span.first..=span.last).map(|version| span.stamp(version)));

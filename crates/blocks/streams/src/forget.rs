@@ -30,6 +30,7 @@ impl Stream {
         if !head.is_deleted {
             return Ok(Forgetting::NotDeleted);
         }
+
         let position = self.span(&*view, head.version).await?.stamp(head.version);
         drop(view);
         if let Some(group) = self.group_behind(position).await? {

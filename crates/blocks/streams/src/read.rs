@@ -60,6 +60,7 @@ impl Stream {
         if let Some(time) = wanted.as_of {
             last = self.version_at(view, time, last).await?;
         }
+
         let snapshot =
             if wanted.from.is_none() { self.snapshot(view, &wanted.schema).await? } else { None };
         let snapshot = snapshot.filter(|snapshot| snapshot.version <= last);

@@ -30,6 +30,7 @@ impl Stream {
             } else if !(1..=head.version).contains(&snapshot.version) {
                 return Err(TransactError::Refused(StreamError::Version(head.version)));
             }
+
             if tx
                 .get(&SNAPSHOTS, key)
                 .await?
@@ -39,6 +40,7 @@ impl Stream {
             }
             Ok(())
         };
+
         self.broker
             .space()
             .transact(deadline, body)

@@ -113,6 +113,7 @@ impl Stream {
         let mut range =
             HEADS.range(&(broker.name().to_owned(), topic.to_owned())).after(&key(after));
         range.start = range.start.max(key(prefix));
+
         let snapshot = broker.space().snapshot(Level::Linearizable).await?;
         let rows = Scan::new(&*snapshot, &HEADS, range)
             .limit(Limit { rows: limit + 1, ..Limit::NONE })

@@ -90,6 +90,7 @@ async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Re
     if args.runtime.port.http_port.is_some() {
         return Ok(());
     }
+
     let mut beginnings = Vec::new();
     for client in &clients {
         beginnings.extend(
@@ -100,6 +101,7 @@ async fn check_unambiguous(args: &ClientArgs, id: &str, context: &Context) -> Re
                 .map(|transaction| transaction.began_at),
         );
     }
+
     if beginnings.iter().any(|began| *began != beginnings[0]) {
         let what = format!("instances of the app have different transactions {id}");
         return Err(

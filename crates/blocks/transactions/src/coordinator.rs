@@ -136,6 +136,7 @@ impl Coordinator {
             closed: CancellationToken::new(),
             foreign: watch::Sender::default(),
         }));
+
         let recovering =
             coordinator.0.closed.clone().run_until_cancelled_owned(coordinator.clone().recover());
         let task = Box::pin(async { recovering.await.unwrap_or(()) });
@@ -178,6 +179,7 @@ impl Coordinator {
             }
             Beginning::Existing(_) => return Err(RunError::Different),
         };
+
         let id = draft.id.clone();
         let name = draft.name.clone();
         let deciding = async {
@@ -187,6 +189,7 @@ impl Coordinator {
             }
             self.decide(&draft).await
         };
+
         match self.holding((&id, &name), deciding).await {
             Ok(decided) => Ok(self.settle(decided).await),
             // Only this process could have decided to commit.
@@ -203,6 +206,7 @@ impl Coordinator {
             if let Some(existing) = self.read(&tx, &proposal.id).await? {
                 return Ok(Beginning::Existing(existing));
             }
+
             let identity = match tx.get(&IDENTITIES, app).await? {
                 Some((identity, _)) => identity,
                 None => {
@@ -212,6 +216,7 @@ impl Coordinator {
                     identity
                 }
             };
+
             let mut new = Transaction {
                 id: proposal.id.clone(),
                 name: format!("{}{random:016x}", identity.prefix),
@@ -237,6 +242,7 @@ impl Coordinator {
                 within(self.world(), deadline, self.0.participants.prepare(branch, work)).await;
             let vote =
                 vote.unwrap_or_else(|_| Err(No::Unknown(ParticipantError::Elapsed.to_string())));
+
             // The participants from `first_unprepared` on hold nothing, so they need not be told of the abort.
             let (first_unprepared, why) = match vote {
                 Ok(token) => {
@@ -265,11 +271,13 @@ impl Coordinator {
                 record.decision = draft.decision;
                 record.reason.clone_from(&draft.reason);
             }
+
             // Those that were told of an abort before this process had prepared them are told again.
             record.parties.clone_from(&draft.parties);
             self.write(&tx, &mut record, self.0.lease);
             Ok(record)
         };
+
         for _ in 1..DECIDING_ATTEMPTS {
             match self.transact(body).await {
                 Err(_) if draft.decision() == Decision::Commit => {
@@ -291,6 +299,7 @@ impl Coordinator {
             if party.is_settled {
                 return party.clone();
             }
+
             let branch =
                 Branch { name: &record.branch(index), transaction: record, party, deadline };
             let finishing =
@@ -420,6 +429,7 @@ impl Coordinator {
             tx.making_room();
             tx.delete(&TIMERS, &timer(record));
         }
+
         let is_settled = record.decision() != Decision::Undecided
             && record.parties.iter().all(|party| party.is_settled);
         record.due_ms = if is_settled || record.is_forgotten { 0 } else { now.plus(pause).0 };

@@ -26,12 +26,14 @@ impl Coordinator {
         let mut changes = space.watch(IDENTITIES.range(&app));
         let read = || self.identity(&self.0.app);
         space.until_released().await;
+
         let identity = loop {
             match until_done(self.world(), "transactions", read).await {
                 Some(identity) => break identity,
                 None => changes.changed().await,
             };
         };
+
         let taking_over = async {
             let mut timers = Timers::new(space, &TIMERS, &app, TimeUnit::Millis);
             loop {
@@ -48,6 +50,7 @@ impl Coordinator {
                 }
             }
         };
+
         let sweeping = async {
             while !Bug::IgnoreLatePrepares.is_planted() {
                 self.world().sleep(SWEEP_EVERY).await;
@@ -130,6 +133,7 @@ pub(crate) async fn unsettled(
         .into_iter()
         .flatten()
         .map(|row| TRANSACTIONS.decode(row.bytes));
+
     let mut records = records.collect::<Result<Vec<_>, _>>()?;
     records.sort_by_key(|record| record.began_ms);
     Ok(records)

@@ -60,6 +60,7 @@ async fn rule(
         }
         return Ok(());
     }
+
     let found = tx.get(&TRANSACTIONS, &(app.clone(), work.id.clone())).await?;
     let (mut record, _) = found
         .filter(|(record, _)| record.waits_for_operator())
@@ -129,6 +130,7 @@ impl Recovery for TransactionRecovery {
                         Wall(record.began_ms),
                     ));
                 }
+
                 found.extend(
                     identity
                         .lost_after_ms

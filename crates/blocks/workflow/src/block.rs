@@ -232,6 +232,7 @@ fn use_settings(workflows: &Workflows, settings: outrigger_resources::Workflow) 
         ),
         activity_timeouts: timeouts.filter(|(_, timeout)| !timeout.is_zero()).collect(),
     });
+
     let retention = Retention {
         completed: settings.completed_kept,
         failed: settings.failed_kept,

@@ -50,6 +50,7 @@ pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowEr
             requested_children(hub, &keys, &first_run).await?,
         )))
     };
+
     while !open.is_empty() {
         let next: Vec<_> = open.drain(..open.len().min(VISITS_MAX)).map(visit_child).collect();
         for (id, result, children) in try_join_all(next).await?.into_iter().flatten() {

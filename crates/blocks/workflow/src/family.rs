@@ -53,6 +53,7 @@ pub(crate) async fn requested(
     if !record.has_children {
         return Ok(children);
     }
+
     let mut earlier = Scan::new(snapshot, &EARLIER_CHILDREN, EARLIER_CHILDREN.range(&keys.pair()));
     while let Some(row) = earlier.next().await? {
         let (engine, instance, run, number) = row.key;
@@ -63,6 +64,7 @@ pub(crate) async fn requested(
     if record.is_archived() {
         return Ok(children);
     }
+
     let identity = |(origin, child): &(Origin, Child)| (origin.key(), child.instance.clone());
     let listed: HashSet<_> = children.iter().map(identity).collect();
     let add = |event| {
@@ -92,6 +94,7 @@ pub(crate) async fn adoption(
     {
         return Ok(writes);
     }
+
     let mut open = requested(snapshot, keys, record).await?;
     let mut seen = HashSet::new();
     while let Some((origin, child)) = open.pop() {
@@ -106,6 +109,7 @@ pub(crate) async fn adoption(
             writes.push(put(place.key(), &Child { origin: Some(origin), ..child }));
         }
     }
+
     // An adopted instance does not know its row. So twice as many rows as are added are checked, from a random one on.
     let all = EARLIER_CHILDREN.range(&(parent.engine.clone(), parent.instance.clone()));
     let sample = all.after(&Origin { run: record.run.clone(), ..parent }.key());

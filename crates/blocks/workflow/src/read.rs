@@ -65,6 +65,7 @@ pub(crate) async fn input(
             first.entries.into_iter().next().map(|entry| entry.value.bytes)
         }
     };
+
     let batch = batch.map(Batch::decode_record).transpose()?.unwrap_or_default();
     let events = batch.events.into_iter().filter_map(|event| HistoryEvent::decode(event).ok());
     Ok(events.into_iter().find_map(|event| match event.event_type {

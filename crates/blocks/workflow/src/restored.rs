@@ -70,6 +70,7 @@ pub async fn unfinished_of(
         if !is_wanted {
             continue;
         }
+
         let mut rows =
             Scan::new(&*snapshot, &BY_STATUS, BY_STATUS.range(&(name.clone(), suspended)));
         let before = unfinished_work.len();
@@ -187,6 +188,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
             // Its timers move when somebody resumes it.
             return;
         }
+
         let resumption = unnumbered_event(
             space.now().0 * 1_000,
             EventType::ExecutionResumed(Default::default()),
@@ -194,6 +196,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
         let message = keys.enqueue_writes(&Message::new(&resumption, &instance.run));
         message.into_iter().chain([keys.notice_write()]).for_each(|write| tx.write(write));
     };
+
     let space = &without_keys(space);
     rewrite(
         space,
@@ -218,6 +221,7 @@ pub(crate) async fn stop_all(space: &Space) -> Result<(), StoreFault> {
         }
     };
     crate::batch::cancel_restored(space).await?;
+
     let space = &without_keys(space);
     rewrite(space, &INSTANCES, |record| can_be_stopped(record) || record.has_failed(), stop)
         .await?;

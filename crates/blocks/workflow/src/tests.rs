@@ -130,6 +130,7 @@ impl KeySpace for Crashing {
         if self.left.fetch_sub(1, Ordering::SeqCst) > 1 {
             return self.engine.commit(transaction);
         }
+
         let happens = self.left.load(Ordering::SeqCst) == 0;
         Box::pin(async move {
             if happens {

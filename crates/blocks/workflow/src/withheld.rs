@@ -38,6 +38,7 @@ pub(crate) async fn withhold(space: &Space) -> Result<(), StoreFault> {
         let rows = Scan::new(&*snapshot, &INBOX, rest.clone()).limit(BATCH).rows().await?;
         let Some(last) = rows.last() else { return Ok(()) };
         rest = rest.after(&last.stored_key);
+
         let mut writes = Vec::new();
         for row in rows {
             let (engine, instance, stamp) = row.key;
@@ -53,11 +54,13 @@ pub(crate) async fn withhold(space: &Space) -> Result<(), StoreFault> {
                 let is_free = occupant.transpose()?.is_none_or(|record| record.has_ended());
                 current = (is_stopped && is_free).then(|| (inbox.clone(), requester));
             }
+
             let Some((_, requester)) =
                 current.as_ref().filter(|(last_inbox, _)| last_inbox.record == inbox.record)
             else {
                 continue;
             };
+
             // The processes that a claim or an offer names are gone.
             message.has_begun |= message.claim.take().is_some();
             if message.offer.take().is_some() {
@@ -67,6 +70,7 @@ pub(crate) async fn withhold(space: &Space) -> Result<(), StoreFault> {
             writes.push(put(key, &Withheld { engine: engine.into(), instance, message }));
             writes.push(Write::Delete { key: row.stored_key });
         }
+
         if !writes.is_empty() {
             space.write(writes).await?;
         }

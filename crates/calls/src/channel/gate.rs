@@ -70,6 +70,7 @@ impl GatedCall {
         remove_timeout_headers(self.request.headers_mut());
         let admitted = Admitted::default();
         self.request.head.extensions.insert(admitted.clone());
+
         let withdrawn = async {
             let error = withdrawn.await;
             // A call that has left the queues can no longer be withdrawn.
@@ -102,6 +103,7 @@ impl AppChannel {
         if !gate.applies(&request.head, Some(&content)) {
             return self.send_past_gate(request, timeouts).await;
         }
+
         let head = request.head.clone();
         let info = request.info.clone();
         let copy = Outgoing { head, upload: whole(), budget: None, info };

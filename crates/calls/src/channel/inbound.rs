@@ -116,10 +116,12 @@ impl AppChannel {
                 }
             },
         );
+
         let mut response = final_result(policy, called.await, app_id)?;
         if let Some(counted) = counted {
             counted.write_headers(&mut response);
         }
+
         // While the app is overloaded, announce the shedding level, so that callers do not send calls that would be
         // refused.
         let level = bulkhead.map_or(0, Bulkhead::level);

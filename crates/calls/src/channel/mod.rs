@@ -514,6 +514,7 @@ impl AppChannel {
             let target = format!("{host}:{port}");
             return Err(CallError::Timeout { target, waiting_for: Phase::Start });
         }
+
         let request_filter = match request.head.extensions.get::<OwedFilter>() {
             Some(owed) if std::ptr::eq(&*owed.channel, self) => Some(Arc::clone(&owed.filter)),
             _ => self.guards.load().request_filter.clone(),
@@ -567,9 +568,11 @@ impl AppChannel {
                 _ => unanswered.end(result.as_ref().err()),
             }
         }
+
         if let Some(watched) = watched {
             watched.end(&mut result);
         }
+
         let mut response = result?;
         if let Some(hook) = self.hook_for(&response) {
             self.sets_hook_header.store(true, Ordering::Relaxed);
@@ -607,6 +610,7 @@ impl AppChannel {
                 remote.pool(caller, &self.connections, &self.world)?
             }
         };
+
         let admission = if marks::is_awaited(&request.head, self.is_serial) {
             &self.awaited
         } else {
@@ -616,6 +620,7 @@ impl AppChannel {
         if let Some(Admitted(admitted)) = request.head.extensions.get() {
             admitted.get_or_init(|| ());
         }
+
         let Some(peer) = &self.peer else {
             let result = if request.head.method == http::Method::GET
                 && request.head.headers.contains_key(marks::UPGRADE)
@@ -624,6 +629,7 @@ impl AppChannel {
             } else {
                 pool.exchange(request, timeouts, Some(permit)).await
             };
+
             match &result {
                 Err(CallError::Connect { .. }) => self.note_closed(),
                 Ok(_) if self.closed.load().is_some() => self.closed.store(None),
@@ -631,11 +637,13 @@ impl AppChannel {
             }
             return result;
         };
+
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = Spare::of(request, &peer.retry_memory);
         // An instance that refuses a call for its requirements may still take all others.
         let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
         peer.address(request, timeouts, &*self.world);
+
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
             Ok(response) => match wire::read(response, &*self.world) {
                 Ok(response) => return Ok(response),
@@ -657,6 +665,7 @@ impl AppChannel {
                 error
             }
         };
+
         if refused.nothing_sent() {
             *request = spare.restore();
         } else {
@@ -679,6 +688,7 @@ impl AppChannel {
         *request.uri_mut() = http::Uri::from_static("/");
         let mut request = Outgoing::new(request).await;
         request.info = Some(Arc::new(CallInfo::describe(caller)));
+
         let response = self.exchange(&mut request, Timeouts::until(deadline)).await?;
         let description = response.extensions().get::<AppDescription>();
         let description = *description.ok_or_else(|| CallError::Broken {

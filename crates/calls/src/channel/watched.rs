@@ -55,6 +55,7 @@ impl Watched {
         if identity.is_retry() || headers.contains_key(crate::marks::VERSION) {
             return None;
         }
+
         let watch = watch.of_kind(identity.kind()).unwrap_or_else(|| Arc::clone(watch));
         Some(Box::new(Self {
             open: Some(watch.begin()),
@@ -76,6 +77,7 @@ impl Watched {
         if !has_length {
             self.open = None;
         }
+
         match result {
             Err(error) if error.nothing_sent() || matches!(error, CallError::RequestBody(_)) => {
                 self.watch = None
@@ -134,6 +136,7 @@ async fn a_response_whose_rest_is_given_up_on_has_failed() {
             self.0.lock().push(has_failed);
         }
     }
+
     let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
     let ends: Arc<Ends> = Arc::default();
     for is_read in [true, false] {

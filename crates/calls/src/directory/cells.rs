@@ -42,6 +42,7 @@ impl Directory {
         };
         let app = percent_encoding::percent_decode_str(address).decode_utf8_lossy();
         let Some(cells) = by_app_id.get(&*app) else { return Ok(None) };
+
         let refused = |reason| CallError::BadTarget { target: address.to_owned(), reason };
         let mut values = headers.get_all(&cells.header).iter();
         let tenant = values.next().and_then(|value| std::str::from_utf8(value.as_bytes()).ok());

@@ -142,6 +142,7 @@ impl External {
             age_max: limits.age_max.or(defaults.age_max),
             ..defaults
         };
+
         let records = match location {
             ServiceLocation::Records(name) => {
                 let source = Arc::new(DnsSource::services(dns.clone(), name).by_host());
@@ -149,6 +150,7 @@ impl External {
             }
             ServiceLocation::Url | ServiceLocation::Endpoints(_) => None,
         };
+
         let proxy = match location {
             ServiceLocation::Url => proxies.and_then(|proxies| proxies.route(base)),
             // A proxy would look up the URL's host, and ignore these.
@@ -171,6 +173,7 @@ impl External {
             records,
             resolved: Resolved::empty(name),
         };
+
         match location {
             ServiceLocation::Url => {
                 let next = next_hop(base, external.proxy.as_deref());
@@ -203,6 +206,7 @@ impl External {
                 resolved: Resolved::empty(&self.name),
                 ..*self
             };
+
             let endpoints = match self.proxy {
                 Some(_) => vec![Endpoint::host(self.base.host(), self.base.port())],
                 None => self
@@ -248,6 +252,7 @@ impl External {
         if !instances.channels().is_empty() {
             return Ok(instances);
         }
+
         let soon = Deadline::after(&*self.world, self.connections.connect_timeout);
         let deadline = timeouts.ends(&*self.world).map_or(soon, |ends| ends.earliest(soon));
         let set = self.discovery(records).settled(deadline).await;
@@ -296,6 +301,7 @@ impl External {
             };
             EndpointHost { endpoint: endpoint.clone(), host }
         };
+
         let hosts = endpoints.iter().take(ENDPOINTS_MAX).map(endpoint_host).collect();
         resolved.found = found;
         resolved.hosts = hosts;
@@ -318,6 +324,7 @@ impl External {
             if homes.is_empty() {
                 homes.push(None);
             }
+
             let member = |home: Option<SocketAddr>| {
                 let same = existing.iter().find(|(existing, _)| *existing == home);
                 let channel = same.map_or_else(
@@ -346,6 +353,7 @@ impl External {
             authority: self.base.authority().clone(),
             proxy: self.proxy.clone(),
         };
+
         let connections = self.connections.clone();
         let world = Arc::clone(&self.world);
         let pool = Pool::new(address, protocol, security, connections, world);

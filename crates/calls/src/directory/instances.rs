@@ -82,6 +82,7 @@ impl Instances {
             Member { priority, .. } => (2, *priority),
         };
         members.sort_by_key(group);
+
         let mut end = 0;
         let ends = members.chunk_by(|one, next| group(one) == group(next)).map(|group| {
             end += group.len();
@@ -208,6 +209,7 @@ impl Instances {
         let untried =
             |channel: &&Arc<AppChannel>| !tried.iter().any(|other| Arc::ptr_eq(channel, other));
         let count = self.channels.len();
+
         if let Some(session) = required.session {
             let score = |member: &Member| {
                 let SessionInstance(name) = SessionInstance::of(&member.channel);
@@ -217,6 +219,7 @@ impl Instances {
                     sticky_score(session, name, member.weight.into())
                 }
             };
+
             let usable = self.members.iter().filter(|Member { channel, .. }| {
                 takes(&channel) && untried(&channel) && !channel.is_unavailable()
             });
@@ -225,6 +228,7 @@ impl Instances {
                 return Ok(Arc::clone(&best.channel));
             }
         }
+
         let turn = if count > 1 {
             self.next_turn(required, |channel| takes(&channel) && !channel.is_unavailable())
         } else {
@@ -250,6 +254,7 @@ impl Instances {
         if self.channels.is_empty() && self.left.is_none() {
             return CallError::NoEndpoint { app };
         }
+
         let mut healthy = self.channels.iter().filter(|channel| channel.is_healthy());
         if let Some(need) = healthy.find_map(|channel| required.unmet_by(channel)) {
             return CallError::Unready { app, need };
@@ -296,6 +301,7 @@ fn first_of(group: &[Member], turn: usize) -> usize {
     if group.iter().all(|member| member.weight == first.weight) {
         return turn % group.len();
     }
+
     // The fractional parts of multiples of the golden ratio fill the unit interval evenly from the start.
     let spot = (turn as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
     let sum: u64 = group.iter().map(|member| u64::from(member.weight)).sum();
@@ -328,6 +334,7 @@ impl Requirements {
                 .next()
                 .and_then(|hex| u64::from_str_radix(std::str::from_utf8(hex).ok()?, 16).ok());
         }
+
         if let Some(split) = &instances.split {
             let trace_id = || Some(sticky_key(headers.get(header::TRACE)?.as_bytes().get(3..35)?));
             let hash = required.session.or(key).or_else(trace_id);

@@ -148,6 +148,7 @@ impl Lookup {
             app.used();
             return Some(Arc::clone(app));
         }
+
         let source = self.sources.source(app_id, namespace)?;
         let mut evicted = None;
         if cache.len() >= self.settings.names_max.max(1) {
@@ -159,6 +160,7 @@ impl Lookup {
                 cache.iter().min_by_key(|(_, app)| eviction_order(app)).map(|(key, _)| key.clone());
             evicted = victim.and_then(|key| cache.remove_entry(&key));
         }
+
         let source = Arc::new(ConnectedSource {
             app_id: app_id.to_owned(),
             namespace: namespace.to_owned(),
@@ -169,6 +171,7 @@ impl Lookup {
             failed: Mutex::default(),
             unconnected: Mutex::default(),
         });
+
         let weak_directory = Arc::downgrade(directory);
         let app_key = key.to_owned();
         let weak_source = Arc::downgrade(&source);
@@ -177,6 +180,7 @@ impl Lookup {
                 directory.set_resolved(&app_key, &weak_source, &set.endpoints);
             }
         };
+
         // Created under the directory's lock, so that the first result cannot arrive before the entry exists.
         let made = directory.add_resolved(key, || {
             let world = Arc::clone(&self.world);
@@ -200,6 +204,7 @@ impl Lookup {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
+
         let weak_lookup = Arc::downgrade(self);
         let weak_directory = Arc::downgrade(directory);
         let world = Arc::clone(&self.world);
@@ -232,6 +237,7 @@ impl Lookup {
         if empty {
             self.sweeping.store(false, Ordering::Release);
         }
+
         directory.remove_resolved(&keys);
         drop(cache);
         drop(gone);
@@ -271,6 +277,7 @@ impl ResolvedApp {
             if set.found_at.is_some() {
                 return Ok(());
             }
+
             let reason = match &set.stale {
                 Some(error) => {
                     // Cut the backoff short for the next call.
@@ -279,6 +286,7 @@ impl ResolvedApp {
                 }
                 None => "name resolution has not answered in time".to_owned(),
             };
+
             let app = self.app_id().to_owned();
             let namespace = self.namespace().to_owned();
             let unconnected = self.source.unconnected.lock().clone();
@@ -332,12 +340,14 @@ impl ConnectedSource {
             drop(directory);
             let unconnected = if connector.is_none() { found.endpoints.first() } else { None };
             *self.unconnected.lock() = unconnected.map(|endpoint| endpoint.name.to_string());
+
             let Some(connector) = connector else {
                 return match unconnected {
                     Some(_) => Err(FindError(NO_CONNECTOR.to_owned())),
                     None => Ok(Found { endpoints: Vec::new(), valid_for: found.valid_for }),
                 };
             };
+
             let failure = self.connect(&found.endpoints, &**connector).await;
             let mut channels = self.channels.lock();
             let at =
@@ -345,6 +355,7 @@ impl ConnectedSource {
             channels.retain(|name, (address, _)| {
                 at(name).is_some_and(|endpoint| endpoint.at == *address)
             });
+
             let connected = |endpoint: &Endpoint| {
                 let (_, channel) = channels.get(&endpoint.name)?;
                 Some(Endpoint {
@@ -355,6 +366,7 @@ impl ConnectedSource {
                     at: EndpointChannel(Arc::clone(channel)),
                 })
             };
+
             let endpoints: Vec<_> = found.endpoints.iter().filter_map(connected).collect();
             let valid_for = match failure {
                 Some(failure) if endpoints.is_empty() => return Err(FindError(failure)),
@@ -379,6 +391,7 @@ impl ConnectedSource {
         let (connected, mut rest): (Vec<&Endpoint>, Vec<&Endpoint>) =
             endpoints.iter().partition(has_channel);
         self.sort_failed_last(&mut rest);
+
         let mut missing = rest.len();
         let world = &*self.world;
         let connect = |endpoint: &Endpoint| {
@@ -392,12 +405,14 @@ impl ConnectedSource {
                 (endpoint, made)
             }
         };
+
         let mut connecting = stream::iter(rest).map(connect).buffer_unordered(CONNECTS_AT_ONCE);
         let soon = || Deadline::after(world, CONNECT_MORE_WITHIN);
         let mut until = Deadline::after(world, CONNECT_WITHIN);
         if !connected.is_empty() {
             until = until.earliest(soon());
         }
+
         let mut failure = None;
         while let Ok(Some((endpoint, made))) = within(world, until, connecting.next()).await {
             match made {

@@ -28,6 +28,7 @@ impl Directory {
         if let Some(endpoint) = table.endpoints.get(&*name) {
             return Ok(Target::Endpoint(Arc::clone(endpoint)));
         }
+
         let app = AppName::from_address(&name, namespace);
         if app.namespace().contains('.') {
             let reason = "an app id has at most one '.', in front of its namespace";
@@ -63,6 +64,7 @@ impl Directory {
                 | CallError::Unresolved { .. }
                 | CallError::NoRouteToPeer { .. })
         );
+
         // An address with a dot names its namespace and matches nothing here, since no app id has a dot.
         let is_near = |other: &str| !self.is_across_border(namespace, AppName::new(other, address));
         if is_unknown
@@ -71,6 +73,7 @@ impl Directory {
         {
             return Ok(Target::App(Arc::clone(app)));
         }
+
         match found {
             Err(CallError::NotFound { app, namespace }) if self.lacks_peers.load(Relaxed) => {
                 let reason = "this runtime has not reached its store yet".to_owned();
@@ -110,12 +113,14 @@ impl Directory {
             _ => return target,
         };
         let Some(lookup) = self.lookup.load_full() else { return target };
+
         let key = key(app, own_namespace);
         let own_namespace = namespace_or_default(own_namespace);
         let Some(resolved) = lookup.resolve(self, &key, app, own_namespace) else { return target };
         if matches!(&target, Ok(Target::App(app)) if !app.channels().is_empty()) {
             return target;
         }
+
         let settled = resolved.settled(deadline).await;
         match (self.resolve(address, namespace), settled) {
             (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
@@ -197,9 +202,11 @@ impl<'a> ParsedAddress<'a> {
                 return Ok(Self::Url(base));
             }
         }
+
         if decoded.is_empty() {
             return Err(bad("it is empty"));
         }
+
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !decoded.bytes().all(plain) {
             return Err(bad("a name has letters, digits, '-', '_' and at most one '.'"));

@@ -48,12 +48,14 @@ impl Directory {
             if let Some(service) = self.service(name) {
                 return Ok(service.answer(message).await);
             }
+
             let channel = self
                 .runtimes
                 .load()
                 .get(process)
                 .cloned()
                 .ok_or_else(|| CallError::Away { app: process.to_owned() })?;
+
             let request = Request::post(format!("/{name}"))
                 .body(body::full(message))
                 .map_err(|_| not_found(name, ""))?;
@@ -66,6 +68,7 @@ impl Directory {
             if !response.status().is_success() {
                 return Err(broken(format!("it answered {}", response.status()).into()));
             }
+
             body::collect(response.into_body(), usize::MAX)
                 .await
                 .map_err(|error| broken(error.into()))

@@ -45,6 +45,7 @@ impl Table {
             // This process's instances come first: their access lists are the ones that apply here.
             registered.instances(apps().chain(&registered.peers), &registered.elsewhere, directory)
         };
+
         let absent = self.absent(&apps);
         let named = |endpoint: &Arc<HttpEndpoint>| (endpoint.name.clone(), Arc::clone(endpoint));
         let endpoints = registered.endpoints.iter().map(named).collect();
@@ -80,6 +81,7 @@ impl Registered {
             let member = |channel| Member { channel, weight: *weight, priority: 0, zone, here };
             members.extend(channel.clone().map(member));
         }
+
         for (key, RemoteInstances { app: found, discovered }) in elsewhere {
             // An app whose lookup has found nothing stays unknown.
             if !apps.contains_key(key) && discovered.is_empty() {
@@ -90,6 +92,7 @@ impl Registered {
                 app.or_insert_with(|| (found.app_id(), found.namespace(), Vec::new()));
             members.extend(discovered.iter().map(Member::elsewhere));
         }
+
         let made = |(key, (app_id, namespace, members)): (String, (&str, &str, _))| {
             let lookup = elsewhere.get(&key).map(|found| Arc::clone(&found.app));
             let zone = own_zone.cloned();

@@ -71,6 +71,7 @@ impl Target {
             }
             Self::Url(base) => (base, None),
         };
+
         if !service.is_some_and(|service| service.is_backend()) {
             let agent = HeaderValue::from_static(AGENT);
             request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
@@ -81,6 +82,7 @@ impl Target {
                 .entry(http::header::AUTHORIZATION)
                 .or_insert_with(|| login.clone());
         }
+
         if !base.path().is_empty() {
             let uri = &request.head.uri;
             let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();

@@ -37,6 +37,7 @@ pub fn listed(endpoints: Vec<Endpoint>, dns: &DnsClient) -> Arc<dyn Source> {
         }
         EndpointAddress::Address(_) => None,
     });
+
     let mut sources: Vec<Arc<dyn Source>> = hosts.collect();
     if sources.is_empty() {
         return fixed;

@@ -121,13 +121,16 @@ impl Resolver {
             let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()].map(connection);
             NameServerConfig::new(address.ip(), true, connections.into())
         };
+
         let mut options = ResolverOpts::default();
         options.timeout = Duration::from_secs(read.timeout.clamp(1, 30).into());
         options.attempts = usize::try_from(read.attempts.clamp(1, 5)).unwrap_or(1) - 1;
         options.cache_size = 0;
+
         // Some servers reject EDNS. Without it, long responses come over TCP.
         options.edns0 = false;
         options.use_hosts_file = ResolveHosts::Never;
+
         let resolver = |address: &SocketAddr| {
             let config = ResolverConfig::from_name_servers(vec![server(address)]);
             let provider = TokioRuntimeProvider::default();
@@ -135,6 +138,7 @@ impl Resolver {
             builder.with_options(options.clone()).build().ok()
         };
         let mut hosts = Hosts::default();
+
         // Reading from memory cannot fail; invalid lines are skipped.
         let _read = hosts.read_hosts_conf(settings.hosts.as_bytes());
         let search =
@@ -153,6 +157,7 @@ impl Resolver {
         if name.is_fqdn() {
             return vec![name];
         }
+
         let longer =
             self.search.iter().filter_map(|domain| name.clone().append_domain(domain).ok());
         let mut names: Vec<Name> = longer.collect();
@@ -187,6 +192,7 @@ impl Resolver {
             let reason = "no DNS server is known: /etc/resolv.conf names none";
             return Err(FindError(reason.to_owned()));
         }
+
         let mut negative_ttl = Duration::MAX;
         let mut refused = None;
         for name in self.candidates(name) {
@@ -202,6 +208,7 @@ impl Resolver {
                 }
             }
         }
+
         match refused {
             Some(error) => Err(error),
             None => Ok(Records { records: Vec::new(), valid_for: negative_ttl }),
@@ -232,6 +239,7 @@ async fn query_name(
             Err(error) => failure = Some(error),
         }
     }
+
     match failure {
         Some(error) if some.is_empty() => Err(error),
         _ if some.is_empty() => Ok(Records { records: some, valid_for: none }),
@@ -338,6 +346,7 @@ impl DnsClient {
         }
         let found = resolver.find(name, &[RecordType::A, RecordType::AAAA], &*self.world).await;
         let found = found.map(|found| found.map(|data| data.ip_addr()));
+
         // Names with a domain other than `.local` are left to DNS, if there is a server.
         let try_system =
             resolver.servers.is_empty() || !host.contains('.') || host.ends_with(".local");
@@ -474,6 +483,7 @@ impl DnsSource {
         let mut services = found.records;
         services.sort_by_key(|service| service.priority);
         services.truncate(ENDPOINTS_MAX);
+
         let mut endpoints = Vec::new();
         let mut valid_for = found.valid_for;
         let mut failure = None;
@@ -489,6 +499,7 @@ impl DnsSource {
                 }
             }
         }
+
         endpoints.truncate(ENDPOINTS_MAX);
         match failure {
             // A host that fails to resolve does not hide the others.

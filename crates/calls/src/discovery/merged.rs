@@ -48,16 +48,19 @@ impl Source for MergedSources {
                         Some(FAILED_FOR)
                     }
                 };
+
                 valid_for = match (valid_for, validity) {
                     (Some(one), Some(other)) => Some(Duration::min(one, other)),
                     (one, other) => one.or(other),
                 };
                 is_known |= last.is_some();
+
                 let known = last.iter().flatten();
                 endpoints.extend(
                     known.filter(|endpoint| names.insert(Arc::clone(&endpoint.name))).cloned(),
                 );
             }
+
             endpoints.truncate(ENDPOINTS_MAX);
             match failure {
                 Some(failure) if !is_known => Err(failure),

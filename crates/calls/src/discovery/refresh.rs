@@ -119,6 +119,7 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Discovery<A> {
         // Settings of zero must not make a busy loop.
         settings.valid_min = settings.valid_min.max(WAIT_MIN);
         settings.retry_min = settings.retry_min.max(WAIT_MIN);
+
         let inner = Arc::new(Inner {
             world: Arc::clone(&world),
             source,
@@ -130,6 +131,7 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Discovery<A> {
             refresh: AtomicBool::new(false),
             wake: Notify::new(),
         });
+
         let shared = Arc::clone(&inner);
         let task = world.spawn("discovery", Box::pin(async move { shared.run(changed).await }));
         Self { inner, task: Some(task) }
@@ -173,6 +175,7 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Discovery<A> {
         if before == 0 {
             return self.settled(deadline).await;
         }
+
         let is_valid = self.inner.expires_at.load(SeqCst) > world.mono().0;
         // A source that is down is not waited for.
         if is_valid || self.inner.set.load().stale.is_some() {
@@ -293,6 +296,7 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Inner<A> {
         endpoints.sort_by(|a, b| a.name.cmp(&b.name));
         endpoints.dedup_by(|a, b| a.name == b.name);
         endpoints.truncate(super::ENDPOINTS_MAX);
+
         let is_new = before.found_at.is_none() || *before.endpoints != *endpoints;
         let endpoints = if is_new { endpoints.into() } else { Arc::clone(&before.endpoints) };
         let version = before.version + u64::from(is_new);

@@ -123,6 +123,7 @@ fn endpoint(line: &str) -> Result<Endpoint, BadEndpoint> {
             EndpointAddress::Host(host.to_ascii_lowercase(), port)
         }
     };
+
     let mut endpoint =
         Endpoint { name: name.to_ascii_lowercase().into(), weight: 1, priority: 0, zone: None, at };
     for word in words {

@@ -100,6 +100,7 @@ mod tests {
             let sorted = order.sort(all.clone(), None, Mono(1));
             assert!(sorted.len() == 3 && sorted[2] == all[0], "{sorted:?}");
         }
+
         // An address recovers after a minute, or as soon as it answers.
         let later = Mono(60_000_000_000);
         assert!((0..3).any(|_| first(&mut order, later) == all[0]));
@@ -120,6 +121,7 @@ mod tests {
         for home in &all {
             assert_eq!(order.sort(all.clone(), Some(*home), Mono(0))[0], *home);
         }
+
         // One of two is gone, then the other one.
         assert!(!order.won(all[0], &[all[2], all[0]], &all, Mono(0)));
         assert_ne!(order.sort(all.clone(), Some(all[2]), Mono(0))[0], all[2]);

@@ -54,6 +54,7 @@ impl Admission {
         if waiting >= self.queue {
             return Err(CallError::Overloaded { target: target(), limit: self.limit, waiting });
         }
+
         let entering = Arc::clone(&self.permits).acquire_owned();
         let entered = within(world, timeouts.ends(world).unwrap_or(NEVER), entering).await;
         // The semaphore is never closed.

@@ -98,6 +98,7 @@ impl Connector {
                 }
             }
         };
+
         let home = match &address {
             Address::External { home: Some(home), .. } => OnceLock::from(*home),
             _ => OnceLock::new(),
@@ -206,6 +207,7 @@ impl Connector {
             let http2 = self.protocol == Protocol::Http2;
             return Ok(Connected { io: CountedStream::plain(socket), http2, is_other_address });
         };
+
         let host = match &self.address {
             Address::Host(host) => host.name(),
             Address::External { server_name, .. } => server_name,
@@ -223,6 +225,7 @@ impl Connector {
         if let Some(reason) = self.security.distrusted(chain).and_then(FutureExt::now_or_never) {
             return Err(failed(reason));
         }
+
         // An external service may speak HTTP/1.1, in which the server never sends first.
         if peer.is_some() && !matches!(self.address, Address::External { .. }) {
             // The client's handshake completes before the peer has verified the client certificate. Wait for the peer's
@@ -235,6 +238,7 @@ impl Connector {
                 Err(error) => return Err(failed(error.to_string())),
             }
         }
+
         let negotiated_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         let http2 = match self.protocol {
             Protocol::Http1 => false,
@@ -294,6 +298,7 @@ mod tests {
             authority: HeaderValue::from_static("localhost"),
             proxy: None,
         };
+
         let timeout = Duration::from_secs(5);
         let connector = Connector::new(address, Protocol::Http1, Security::Plain, timeout);
         let world: Arc<dyn World> = SimWorld::new(1);

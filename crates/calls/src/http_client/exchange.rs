@@ -64,6 +64,7 @@ impl Pool {
                 if due.is_some_and(|due| due.expired(self.world().mono())) {
                     return Err(self.timeout_error(Phase::Turn));
                 }
+
                 let connection = self.connection(reuse, timeouts).await?;
                 let result = match connection {
                     Connection::Http1 { connection, is_reused } => {
@@ -75,6 +76,7 @@ impl Pool {
                             .await
                     }
                 };
+
                 match result {
                     Ok(response)
                         if response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
@@ -125,9 +127,11 @@ impl Pool {
                 if !reused && let Some(connection) = &mut connection {
                     connection.note_keep_alive(response.headers());
                 }
+
                 let done = upload.is_none_or(|upload| upload.ended());
                 let (mut head, incoming) = response.into_parts();
                 head.version = Version::HTTP_11;
+
                 let timeouts = timeouts_for(&head.headers, timeouts);
                 let permit = permit.take();
                 let body = match Http1Body::begin(
@@ -144,6 +148,7 @@ impl Pool {
         if let Some(fault) = upload.and_then(|upload| upload.take_fault()) {
             return Err(Next::Fail(CallError::RequestBody(fault)));
         }
+
         let ExchangeError { error, request } = failed;
         let nothing_sent = request.is_some() || traffic.written() == written;
         let was_stale = self.world().mono().since(began) < CROSSES_WITHIN || is_reset(&error);
@@ -173,6 +178,7 @@ impl Pool {
         *request.method_mut() = outgoing.head.method.clone();
         *request.uri_mut() = origin_form(&outgoing.head.uri);
         *request.headers_mut() = std::mem::take(&mut outgoing.head.headers);
+
         let length = request.body().upload.length();
         let headers = request.headers_mut();
         headers.insert(HOST, headers.get(marks::GATEWAY).unwrap_or(self.authority()).clone());
@@ -180,6 +186,7 @@ impl Pool {
             // The library sends no body with a GET unless it is told how.
             headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
+
         correct_length(headers, length);
         join_cookies(headers);
         if let Some(proxy) = self.forwarding_proxy() {
@@ -207,6 +214,7 @@ impl Pool {
             // This is the second try, and there is no third.
             Reuse::Never => None,
         };
+
         let head = self.request_for_http2(outgoing).map_err(Next::Fail)?;
         let bodiless = *head.method() == Method::HEAD;
         let bytes_read = connection.bytes_read();
@@ -219,6 +227,7 @@ impl Pool {
                 return Err(self.after_refusal(error, spare, outgoing));
             }
         };
+
         let traffic = Arc::clone(&exchange.traffic);
         let waiting = IdleTimeout::before_response(timeouts);
         let received =
@@ -249,9 +258,11 @@ impl Pool {
             }
             Ok(Ok(response)) => response,
         };
+
         let (mut head, recv) = response.into_parts();
         // The version belongs to the connection, not the response, and would confuse a proxy that forwards it.
         head.version = Version::HTTP_11;
+
         let timeouts = timeouts_for(&head.headers, timeouts);
         let length = if bodiless { None } else { head.headers.get(CONTENT_LENGTH) };
         let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
@@ -266,6 +277,7 @@ impl Pool {
         *request.method_mut() = outgoing.head.method.clone();
         let mut parts = origin_form(&outgoing.head.uri).into_parts();
         parts.scheme = Some(if self.is_secure() { Scheme::HTTPS } else { Scheme::HTTP });
+
         let bad = |_| CallError::BadTarget {
             target: self.name().to_owned(),
             reason: "its host is not valid in a request",
@@ -277,6 +289,7 @@ impl Pool {
             reason: "the path is not valid in a request",
         })?;
         *request.headers_mut() = std::mem::take(&mut outgoing.head.headers);
+
         let headers = request.headers_mut();
         headers.remove(HOST);
         correct_length(headers, outgoing.upload.length());

@@ -27,6 +27,7 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
             let attempt = connect(address);
             attempts.push(async move { (address, attempt.await) });
         }
+
         let ended = match rest.peek() {
             None => attempts.next().await,
             Some(_) => {
@@ -114,6 +115,7 @@ mod tests {
             let took = world.mono().since(began).as_millis();
             assert!((after_ms..=after_ms + 2).contains(&took), "{given:?}: {took} ms");
         }
+
         let world = SimWorld::new(1);
         let refused =
             connect_first(&*world, addresses(&["1.1.1.1:2"]), |a| connect(&world, a)).await;

@@ -109,6 +109,7 @@ impl Host {
             };
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
+
         let home_address = home.and_then(OnceLock::get).copied();
         let candidates = self.order.lock().sort(addresses.clone(), home_address, world.mono());
         let tried = Mutex::new(Vec::new());
@@ -227,6 +228,7 @@ fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
     if other.ip().is_loopback() {
         return Ok(socket);
     }
+
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_AFTER)
         .with_interval(KEEPALIVE_EVERY)

@@ -77,6 +77,7 @@ impl Http1Connection {
             .max_headers(HEADERS_MAX)
             .max_header_size(HEAD_BYTES_MAX)
             .max_buf_size(READ_BYTES_MAX);
+
         let (sender, driver) = builder.handshake(TokioIo::new(io)).await?;
         let waker = DeferredWaker::default();
         Ok(Box::new(Self {
@@ -134,6 +135,7 @@ impl Http1Connection {
                     // Dropping the driver fails the pending response future.
                     connection = None;
                 }
+
                 if polled.is_ready() || !ended {
                     return polled;
                 }

@@ -47,6 +47,7 @@ impl Http1Body {
                 pool.take_back(connection);
                 return ResponseBody::Whole(None);
             }
+
             // Poll once without a waker; the reader will poll again.
             let cx = &mut Context::from_waker(Waker::noop());
             match Pin::new(&mut incoming).poll_frame(cx) {
@@ -60,6 +61,7 @@ impl Http1Body {
         } else if let Some(connection) = connection.take() {
             connection.drive_in_background(pool.world(), timeouts);
         }
+
         let idle_timeout = IdleTimeout::after_response(timeouts);
         let pool = Arc::clone(pool);
         let body = Self {
@@ -97,6 +99,7 @@ impl Http1Body {
             ended = ended || Pin::new(&mut *driver).poll(cx).is_ready();
             Pin::new(&mut *incoming).poll_frame(cx)
         });
+
         if ended {
             self.connection = None;
             if polled.is_pending() {
@@ -132,6 +135,7 @@ impl http_body::Body for Http1Body {
         if this.ended {
             return Poll::Ready(None);
         }
+
         match this.poll_incoming(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 if this.incoming.is_end_stream() {
@@ -164,6 +168,7 @@ impl http_body::Body for Http1Body {
         if self.ended && self.first.is_none() {
             return SizeHint::with_exact(0);
         }
+
         let first = self
             .first
             .as_ref()

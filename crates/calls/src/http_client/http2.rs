@@ -109,6 +109,7 @@ impl Http2Connection {
             .max_frame_size(FRAME_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX)
             .enable_push(false);
+
         let (sender, mut connection) = builder.handshake(io).await?;
         let streams = AtomicUsize::new(0);
         let activity = Arc::new(Activity { streams, traffic, busy: Notify::new() });
@@ -121,6 +122,7 @@ impl Http2Connection {
             spent_at: lifetime.spent_at,
             used: AtomicU64::new(world.mono().0),
         };
+
         let state = Arc::new(state);
         let watched = Arc::clone(&state);
         let clock = Arc::clone(world);
@@ -134,6 +136,7 @@ impl Http2Connection {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 ended = connection => tracing::debug!(?ended, "an HTTP/2 connection ended"),
                 () = dead => tracing::info!("an HTTP/2 connection is closed: its peer does not answer"),
@@ -202,10 +205,12 @@ impl Http2Connection {
         if self.state.activity.streams.fetch_add(1, Ordering::AcqRel) == 0 {
             self.state.activity.busy.notify_one();
         }
+
         let _ = self.state.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
             (left != u64::MAX).then(|| left.saturating_sub(1))
         });
         self.state.used.store(now.0, Ordering::Relaxed);
+
         let slot = StreamSlot(Arc::clone(&self.state));
         let traffic = Arc::new(Traffic::default());
         let pump = match std::mem::replace(upload, Upload::Gone) {
@@ -327,6 +332,7 @@ impl Pump {
                     Some(Err(_)) | None => return Poll::Ready(Err(Stopped::Stream)),
                 }
             }
+
             let frame = match ready!(self.upload.poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 Some(Err(error)) => {
@@ -376,6 +382,7 @@ impl Pump {
                 }
                 Poll::Pending => self.poll(cx).map(|_ended| true),
             });
+
             let idle_timeout = IdleTimeout::after_response(timeouts);
             let done = with_idle_timeout(&*clock, idle_timeout, progress, during_response).await;
             if done == Ok(false) {
@@ -447,6 +454,7 @@ impl Http2Body {
                 None => self.data_done = true,
             }
         }
+
         match ready!(recv.poll_trailers(cx)) {
             Ok(Some(trailers)) => Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
             Ok(None) => Poll::Ready(None),

@@ -127,6 +127,7 @@ mod tests {
                 progress.fetch_add(1, Ordering::Relaxed);
             }
         };
+
         let watched: Result<(), _> = with_idle_timeout(
             &*world,
             IdleTimeout::before_response(timeouts),

@@ -78,6 +78,7 @@ pub(super) async fn until_dead(
             let was_long_idle = world.mono().since(idle) >= settings.after;
             wait = if was_long_idle { Duration::ZERO } else { settings.after };
         }
+
         let bytes_read = activity.traffic.read();
         world.sleep(wait).await;
         if activity.traffic.read() != bytes_read {
@@ -87,6 +88,7 @@ pub(super) async fn until_dead(
         if activity.streams.load(Ordering::Acquire) == 0 {
             continue;
         }
+
         match ping_peer(activity, &mut pings, settings.within, world).await {
             Ok(true) => wait = settings.again,
             Ok(false) => return,

@@ -157,6 +157,7 @@ mod tests {
             }
             Poll::<()>::Pending
         };
+
         let polled = DeferredWaker::default().poll(&mut Context::from_waker(&waker), parts);
         assert_eq!(polled, Poll::Pending);
         (polls, count.0.load(Ordering::SeqCst))
@@ -187,6 +188,7 @@ mod tests {
             Poll::<()>::Pending
         };
         assert_eq!(deferred.poll(cx, keep), Poll::Pending);
+
         let kept = kept.unwrap();
         kept.wake_by_ref();
         kept.wake_by_ref();

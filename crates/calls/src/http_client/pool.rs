@@ -224,6 +224,7 @@ impl Pool {
             connection.permit = permit;
             return Ok(Connection::Http1 { connection, is_reused: true });
         }
+
         // Boxed: a TLS handshake is large and rare, and would otherwise enlarge every call's future.
         let connecting = Box::pin(self.connect(fresh));
         let connect_deadline = timeouts.connect.map(|most| Deadline::after(&*self.world, most));
@@ -235,10 +236,12 @@ impl Pool {
                 connected.unwrap_or_else(|_| Err(self.timeout_error(Phase::Connection)))
             }
         };
+
         match &connected {
             Ok(_) => self.failures.store(0, Ordering::Relaxed),
             Err(_) => self.record_connect_failure(),
         }
+
         let mut connected = connected?;
         if let Connection::Http1 { connection, .. } = &mut connected {
             connection.permit = permit;
@@ -267,6 +270,7 @@ impl Pool {
         if is_other_address {
             age_max = Some(age_max.map_or(LAST_FOR, |age| age.min(LAST_FOR)));
         }
+
         let spent_at = age_max.map(|age| now.plus(age.mul_f64(factor)));
         let exchanges = self.settings.exchanges_max.map(|count| {
             #[expect(
@@ -278,6 +282,7 @@ impl Pool {
             let about = (count as f64 * factor) as u64;
             about.max(1)
         });
+
         Lifetime {
             spent_at: spent_at.unwrap_or(Mono(u64::MAX)),
             exchanges: exchanges.unwrap_or(u64::MAX),
@@ -327,6 +332,7 @@ impl Pool {
                 self.idle_http1.lock().clear();
                 return None;
             }
+
             if connection.is_spent(now) || unused >= connection.idle_max {
                 continue;
             }
@@ -342,6 +348,7 @@ impl Pool {
         if self.is_http1.load(Ordering::Relaxed) {
             return None;
         }
+
         let mut connections = self.http2.lock();
         let now = self.settings.age_max.map_or(Mono(0), |_| self.world.mono());
         // Streams on a removed connection continue.
@@ -373,6 +380,7 @@ impl Pool {
         let turn = Deadline::after(&*self.world, self.settings.connect_timeout);
         let connecting = within(&*self.world, turn, self.connecting.lock()).await;
         let _connecting = connecting.map_err(|_| self.timeout_error(Phase::Connection))?;
+
         // Another call may have opened a connection while this one waited for the lock.
         let is_new_enough = |connection: &Http2Connection| !fresh || connection.opened() >= before;
         let pooled =
@@ -401,6 +409,7 @@ impl Pool {
                     .iter()
                     .all(|connection| connection.windows() != *windows || connection.is_gone())
             };
+
             let windows = Windows::WIDE.into_iter().find(is_free).unwrap_or(Windows::NARROW);
             let connection =
                 Http2Connection::open(connected.io, lifetime, windows, keep_alive, &self.world)
@@ -415,6 +424,7 @@ impl Pool {
             return Ok(Connection::Http2(connection));
         }
         self.is_http1.store(true, Ordering::Relaxed);
+
         let lifetime = self.lifetime(connected.is_other_address);
         let connection = Http1Connection::open(connected.io, lifetime, self.world.mono()).await;
         let connection = connection.map_err(|error| broken(error.into()))?;
@@ -429,6 +439,7 @@ impl Pool {
         if connection.is_spent(connection.used) {
             return;
         }
+
         let permit = connection.permit.take();
         let mut connections = self.idle_http1.lock();
         if connections.len() < IDLE_HTTP1_MAX {
@@ -445,6 +456,7 @@ impl Pool {
         if self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
+
         let weak_pool = Arc::downgrade(self);
         let world = Arc::clone(&self.world);
         let pause = self.settings.idle_for;
@@ -470,6 +482,7 @@ impl Pool {
         http2.retain(|connection| {
             !connection.is_gone() && (connection.streams() > 0 || !stale(connection.used()))
         });
+
         let empty = http1.is_empty() && http2.is_empty();
         if empty {
             self.sweeping.store(false, Ordering::Release);

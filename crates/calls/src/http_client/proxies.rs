@@ -67,6 +67,7 @@ impl Proxies {
                 patterns.push(pattern);
             }
         }
+
         let matcher = Matcher::builder().http("http://any").no(patterns.join(",")).build();
         let url = format!("http://{}", host_and_port(host, port)).parse::<Uri>();
         url.is_ok_and(|url| matcher.intercept(&url).is_none())

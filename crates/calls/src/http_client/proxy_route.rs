@@ -65,6 +65,7 @@ impl ProxyRoute {
                 tracing::info!("{route}");
             }
         });
+
         let security = if proxy.https() { Security::Checked(None) } else { Security::Plain };
         let Some(config) = security.config(&[b"http/1.1"]).map_err(io::Error::other)? else {
             return Ok(Either::Left(socket));
@@ -85,6 +86,7 @@ impl ProxyRoute {
         );
         transport.write_all(request.as_bytes()).await?;
         transport.flush().await?;
+
         // Byte by byte, because what follows the head is the service's: an HTTP/2 server speaks first.
         let mut head = Vec::new();
         while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
@@ -93,6 +95,7 @@ impl ProxyRoute {
             }
             head.push(transport.read_u8().await?);
         }
+
         Err(io::Error::other(match status(&head) {
             Some(status) if status.is_success() => return Ok(()),
             Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => ProxyError::Login,

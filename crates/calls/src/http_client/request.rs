@@ -80,6 +80,7 @@ impl Outgoing {
         if !is_small || self.upload.replayable() {
             return Ok(());
         }
+
         if let Upload::Stream { first, rest } = std::mem::replace(&mut self.upload, Upload::Gone) {
             let deadline = timeouts.ends(world).unwrap_or(NEVER);
             let collected = within(world, deadline, rest.collect()).await;
@@ -110,6 +111,7 @@ impl Upload {
         if body.size_hint().lower() > REPLAY_BYTES_MAX as u64 {
             return Self::Stream { first: None, rest: body };
         }
+
         let peeked = std::future::poll_fn(|cx| {
             Poll::Ready(match Pin::new(&mut body).poll_frame(cx) {
                 Poll::Ready(frame) => Some(frame),
@@ -293,6 +295,7 @@ mod tests {
             ("authorization", "kept"),
         ]);
         strip_hop_by_hop(&mut headers);
+
         let expected = header_map(&[
             ("x-three", "3"),
             ("te", "trailers"),

@@ -60,12 +60,14 @@ async fn fresh_or_known(
     let running = Arc::new(());
     let owned = name.to_owned();
     let late = Arc::downgrade(&running);
+
     // A task, so that an answer is remembered even if it comes late.
     let looking = async move {
         drop(sender.send(remember(owned, lookup.await)));
         drop(running);
     };
     drop(world.spawn("name lookup", Box::pin(looking)));
+
     let Some(known) = known else { return answer.await.map_err(io::Error::other)? };
     if let Ok(Ok(answer)) = within(world, Deadline::after(world, LOOKUP_TIMEOUT), answer).await {
         return answer;
@@ -118,12 +120,14 @@ mod tests {
             let found = fresh_or_known("node-1.test", lookup, &*world).await;
             (found.ok().map(|all| all[0].to_string()), world.mono().since(began))
         };
+
         let one = Some("10.0.0.1".to_owned());
         let two = Some("10.0.0.2".to_owned());
         assert_eq!(ask(3, Ok(1)).await.0, one);
         assert_eq!(ask(0, Err("Temporary failure in name resolution")).await.0, one);
         assert_eq!(ask(10, Ok(2)).await, (one.clone(), LOOKUP_TIMEOUT));
         assert_eq!(ask(10, Ok(3)).await, (one, Duration::ZERO));
+
         world.sleep(Duration::from_secs(10)).await;
         assert_eq!(ask(1, Err("Name or service not known")).await.0, two);
         world.sleep(Duration::from_secs(1)).await;

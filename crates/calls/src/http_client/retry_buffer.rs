@@ -97,6 +97,7 @@ impl Buffer {
         if self.first.len() + length > BODY_BYTES_MAX {
             return None;
         }
+
         if length > self.data.capacity().max(REPLAY_BYTES_MAX) {
             let capacity = length.next_power_of_two();
             let more = u32::try_from(capacity - self.data.capacity()).ok()?;
@@ -122,6 +123,7 @@ impl Recording {
             memory: memory.clone(),
             reserved: Vec::new(),
         };
+
         let original = Some(std::mem::take(rest));
         let sender = Waker::noop().clone();
         let shared = Arc::new(Mutex::new(Shared { rest: original, sent: Some(sent), sender }));

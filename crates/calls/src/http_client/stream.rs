@@ -155,6 +155,7 @@ impl CountedStream {
                 }
             }
         }
+
         // The response comes first, since it may say that the body is needed elsewhere.
         ready!(match self.socket() {
             Either::Left(tcp) => tcp.poll_read_ready(cx),
@@ -174,6 +175,7 @@ impl AsyncRead for CountedStream {
             self.traffic.check.store(false, Ordering::Relaxed);
             self.still_idle()?;
         }
+
         let before = buf.filled().len();
         ready!(super::poll_read_in_budget(&mut self.stream, cx, buf))?;
         let read = buf.filled().len().saturating_sub(before);

@@ -29,6 +29,7 @@ pub(crate) fn named_deadline(headers: &HeaderMap, now: Mono) -> Option<Deadline>
     if !headers.keys().any(is_timeout) {
         return None;
     }
+
     let read = |name: &HeaderName, parse: fn(&str) -> Option<Duration>| {
         headers.get(name).and_then(|value| parse(value.to_str().ok()?))
     };
@@ -75,6 +76,7 @@ impl Outgoing {
                 headers.insert(TIMEOUT_MS, HeaderValue::from(left_ms));
             }
         }
+
         if let Some(deadline) = grpc_deadline {
             headers.insert(GRPC_TIMEOUT, format_timeout(deadline.remaining(now)));
         }

@@ -105,6 +105,7 @@ impl ServerCertVerifier for Trust {
         if !self.authorities.iter().any(|authority| authority[..] == own[..]) {
             return self.chains.verify_server_cert(own, intermediates, name, ocsp, now);
         }
+
         // `openssl req -x509` marks a self-signed certificate as an authority, which the library refuses for a server.
         check_validity(own, now)?;
         // Last, as in the library: a caller that tolerates a wrong name relies on all else having been checked.

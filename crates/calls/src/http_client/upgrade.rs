@@ -32,6 +32,7 @@ impl Pool {
                 let reason = "an upgrade needs HTTP/1.1, and it speaks HTTP/2";
                 return Err(CallError::BadTarget { target: self.name().to_owned(), reason });
             };
+
             let upload = std::mem::replace(&mut outgoing.upload, Upload::Empty).into_body();
             let mut request = self.request_for_http1(outgoing);
             let world = self.world();
@@ -43,6 +44,7 @@ impl Pool {
                 (CONNECTION, HeaderValue::from_static("upgrade")),
                 (UPGRADE, protocol.clone()),
             ]);
+
             let traffic = Arc::clone(&connection.traffic);
             let waiting = IdleTimeout::before_response(timeouts);
             let sending = connection.send_last(request, &**world);
@@ -54,11 +56,13 @@ impl Pool {
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(response.map(body::streamed));
             }
+
             let upgraded = hyper::upgrade::on(&mut response)
                 .await
                 .map_err(|error| self.broken(error, false))?;
             let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
             let (is_read, unread) = oneshot::channel::<()>();
+
             // In a task of its own, since neither direction may wait for the other.
             let uploading = async {
                 tokio::select! {
@@ -70,6 +74,7 @@ impl Pool {
             drop(world.spawn("calls: upgraded", Box::pin(uploading)));
             *response.status_mut() = StatusCode::OK;
             response.headers_mut().insert(marks::UPGRADE, protocol);
+
             let mut held = Some((permit, is_read));
             Ok(response.map(|_| {
                 observed(body::from_reader(reader), move |_, is_last| {

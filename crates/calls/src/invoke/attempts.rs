@@ -114,6 +114,7 @@ impl Invoker {
             Target::App(instances) => Arc::clone(instances),
             external => self.instances(external),
         };
+
         // Each hop counts its own attempts. A call that is sent once is numbered by its sender.
         if terms.policy.is_some() && !terms.is_sent_once {
             request.headers_mut().remove(identity::ATTEMPT);
@@ -122,6 +123,7 @@ impl Invoker {
             let path = terms.access.operation().as_str();
             self.recent_keys.recognise(instances.app_id(), path, request.headers_mut());
         }
+
         if let Some(policy) = terms.policy {
             // Boxed, to keep the future small for calls without a policy, which are most.
             return Box::pin(self.send_with_policy(policy, request, terms, &instances)).await;
@@ -148,6 +150,7 @@ impl Invoker {
         if policy.may_repeat(true) {
             request.buffer_if_small(terms.timeouts, world).await?;
         }
+
         let replayable = request.upload.replayable() && !terms.is_sent_once;
         let settings = policy.for_call(replayable);
         let repeats = policy.may_repeat(replayable);
@@ -185,9 +188,11 @@ impl Invoker {
                         current = self.refresh_instances(instances, terms, &mut sent)?;
                         balancing.update(&current, world.mono());
                     }
+
                     let first = preferred.as_ref();
                     let has_no_key = context.idempotency != Idempotency::Key;
                     log.begin(sent.head.method == Method::POST && has_no_key);
+
                     let result = match policy.faults(&sent, world) {
                         None => self.attempt(&mut sent, terms, &current, first).await,
                         Some(plan) => {
@@ -206,10 +211,12 @@ impl Invoker {
                 }
             },
         );
+
         let called = called.await;
         if let Some((log, reason)) = terms.log.zip(called.reason) {
             log.decide(reason);
         }
+
         let mut result = final_result(policy.policy(), called, target.id());
         if on_trial.is_none() {
             policy.record_result(&result, operation, world);
@@ -257,6 +264,7 @@ impl Invoker {
             }
             _ => instances,
         };
+
         let is_manual = matches!(terms.target, Target::Endpoint(_))
             && request.headers_mut().remove(REDIRECTS).is_some_and(|mode| mode == "manual");
         let result = match terms.target {
@@ -272,6 +280,7 @@ impl Invoker {
         if let (Some(external), Err(CallError::Connect { .. })) = (external, &result) {
             external.refresh_soon();
         }
+
         // Waiting for a silent host once more is of no use, but the app may have come up on another one meanwhile.
         let has_moved = is_silent(&result, terms.timeouts, self.world())
             && !matches!(request.upload, Upload::Gone)
@@ -309,6 +318,7 @@ impl Invoker {
             let pause = retry.next(number, Class::Failure, world.random());
             let left = last.remaining(world.mono());
             let Some(pause) = pause.filter(|pause| *pause < left) else { break };
+
             // Looking for the app in the directory is free; only a connection attempt uses the budget.
             let is_listed = !instances.channels().is_empty();
             let withdrawn = is_listed.then(|| budget.withdraw(world.mono())).transpose();

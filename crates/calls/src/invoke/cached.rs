@@ -63,6 +63,7 @@ impl Invoker {
             headers: request.head.headers.clone(),
         };
         let now = world.mono();
+
         // A request with a body is not cached, since the body is not part of the key.
         let is_plain = method == Method::GET && matches!(request.upload, Upload::Empty);
         match is_plain.then(|| state.cache.lookup(&cache_request.head(), now, world.random())) {
@@ -79,6 +80,7 @@ impl Invoker {
                         writes.fetch_add(1, Ordering::AcqRel);
                     }
                 }
+
                 let why = if method == Method::GET { "fwd=bypass" } else { "fwd=method" };
                 add_cache_status(&mut response, why);
                 Ok(response)
@@ -152,6 +154,7 @@ impl Invoker {
         };
         let fetched = if is_first { fetched } else { fetched.matching(&cache_request.headers) };
         policy.report_decision(if is_first { fetched.reason() } else { reason::COALESCED });
+
         let now = world.mono();
         let collapsed = if is_first { "" } else { "; collapsed" };
         match fetched {
@@ -277,12 +280,14 @@ impl Invoker {
         };
         let Some(mut request) = request else { return Fetched::NotShared };
         let headers = request.headers_mut();
+
         // The response is for all waiters, so the caller's validators are not sent; they are compared with it later.
         headers.remove(header::IF_NONE_MATCH);
         headers.remove(header::IF_MODIFIED_SINCE);
         for (name, value) in cached.iter().flat_map(|stored| stored.conditions()) {
             headers.insert(name, value);
         }
+
         let result = self.send(request, terms).await;
         let failed = match &result {
             Ok(response) => response.status().is_server_error(),
@@ -293,6 +298,7 @@ impl Invoker {
             let status = result.ok().map(|response| response.status());
             return Fetched::Stale { stored: hit.stored, status };
         }
+
         let response = match result {
             Ok(response) => response,
             // A timer may fire early by the difference between two clocks.
@@ -303,6 +309,7 @@ impl Invoker {
             }
             Err(error) => return Fetched::Failed(Arc::new(error)),
         };
+
         let now = world.mono();
         let wall = world.wall();
         let random = world.random();
@@ -337,6 +344,7 @@ fn from_cache(hit: &Hit<Bytes>, now: Mono, how: &str, collapsed: &str) -> Respon
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
     response.headers_mut().insert(header::AGE, HeaderValue::from(hit.age.as_secs()));
+
     let ttl = match hit.late.as_secs() {
         _ if hit.late.is_zero() => stored.fresh_left(now).as_secs().to_string(),
         late => format!("-{late}"),

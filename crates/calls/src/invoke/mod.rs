@@ -155,12 +155,14 @@ impl Invoker {
         if let Some(header_deadline) = header_deadline {
             call.timeouts = call.timeouts.answer_by(header_deadline);
         }
+
         let terms = Terms::of(&call, kind, header_deadline, now);
         let is_head = call.method == Method::HEAD;
         let owed_filter = check_access(&call)?;
         if !is_http {
             grpc::check_protocol(call.target)?;
         }
+
         let info = needs_call_info(&call).then(|| CallInfo::from_access_query(&terms.access));
         let mut request = Outgoing::new(prepare(call)?).await;
         request.info = info;
@@ -170,6 +172,7 @@ impl Invoker {
         if !is_http {
             request.budget = terms.timeouts.end_by;
         }
+
         let mut response = if let Some(policy) = terms.policy
             && let Some(cache) = policy.options().cache.as_deref()
             && is_http
@@ -184,6 +187,7 @@ impl Invoker {
         if !is_http {
             return Ok(grpc::with_status(response));
         }
+
         if !is_head && response.status() != StatusCode::NOT_MODIFIED {
             let length = http_body::Body::size_hint(response.body()).exact();
             correct_length(response.headers_mut(), length);
@@ -249,6 +253,7 @@ impl<'a> AccessQuery<'a> {
         let Some(access) = &guards.access else { return Ok(owed) };
         let grpc = channel.protocol().is_grpc();
         let over = if grpc { Over::Grpc } else { Over::Http(method) };
+
         // Under an access list, neither the path nor the operation may be ambiguous.
         for path in [Some(self.path), self.operation].into_iter().flatten() {
             if let Some(bad) = path.ambiguity() {

@@ -127,10 +127,12 @@ impl CallPolicy {
         {
             cache.adopt(previous);
         }
+
         let fallbacks = self.options.fallback.as_ref().zip(old.options.fallback.as_ref());
         if let Some((fallback, previous)) = fallbacks {
             fallback.adopt(previous);
         }
+
         // Edited faults start again; unchanged ones keep their end time.
         if let Some((faults, previous)) =
             self.options.faults.as_ref().zip(old.options.faults.as_ref())
@@ -138,6 +140,7 @@ impl CallPolicy {
         {
             new.options.faults.clone_from(&old.options.faults);
         }
+
         if self.policy.breaker == old.policy.breaker && self.operations == old.operations {
             new.breakers.clone_from(&old.breakers);
             new.target_breaker.clone_from(&old.target_breaker);
@@ -357,6 +360,7 @@ pub(crate) fn write_context(
     let due = context.deadline.earliest(attempt.deadline);
     let onward = CallContext { deadline: due, ..*context }.onward(world.mono(), None);
     let left = if due == NEVER { None } else { onward };
+
     // A gRPC call gets its `grpc-timeout` later, when the request is sent.
     let has_own_budget = request.budget.is_some();
     let context_headers = Headers {
@@ -365,6 +369,7 @@ pub(crate) fn write_context(
         attempt: attempt.number,
         hedge: attempt.hedge,
     };
+
     let headers = request.headers_mut();
     context_headers.print(|name, value| {
         let timeout = name == header::GRPC_TIMEOUT || name == header::TIMEOUT_MS;

@@ -58,11 +58,13 @@ impl CallPolicy {
         if class == Class::Success || (self.policy().retry.is_none() && !FAILURES.has(class)) {
             return Class::Success.into();
         }
+
         let mut report = Report::from(class);
         if self.uses_pushback() {
             let header = |name: &str| response.headers().get(name)?.to_str().ok();
             report.pushback = Pushback::read(header, world.wall());
         }
+
         if !replayable {
             // A streamed request is not retried, but the breaker still counts the statuses that the retry matches.
             report.class = match &self.policy().retry {
@@ -108,6 +110,7 @@ mod tests {
             retry_after: Some(Duration::from_secs(3)),
             quota,
         };
+
         let relayed = CallError::Relayed {
             kind: Kind::Exhausted,
             code: Code::ResourceExhausted,
@@ -115,6 +118,7 @@ mod tests {
             reason: "full".to_owned(),
             advice: vec![(RETRY_AFTER, HeaderValue::from_static("3"))],
         };
+
         let full = CallError::Overloaded { target: "app".to_owned(), limit: 1, waiting: 1 };
         [
             (not_admitted(None), 503, 3),
@@ -158,6 +162,7 @@ mod tests {
         for status in [400, 401, 403, 404, 409, 422] {
             assert_eq!(reported(status), Class::Success, "{status}");
         }
+
         for status in [408, 429, 500, 501, 503] {
             assert_eq!(reported(status), Class::Http(status));
         }

@@ -95,6 +95,7 @@ impl TargetBreaker {
             }
             Evidence::Responded | Evidence::Unreachable => true,
         };
+
         // When this breaker is not closed, the call went through it and is recorded already.
         let closed = self.is_closed(now);
         if counts
@@ -104,6 +105,7 @@ impl TargetBreaker {
             let success = evidence == Evidence::Responded;
             pass.report(if success { Outcome::Success } else { Outcome::FAILURE }, now);
         }
+
         if evidence != Evidence::Responded {
             self.watched_until.store(now.plus(WATCHED_FOR).0, Relaxed);
         } else if closed && now.0 >= self.watched_until.load(Relaxed) {

@@ -110,6 +110,7 @@ impl OutboundClient {
             strip_hop_by_hop(request.headers_mut());
             let mut outgoing = Outgoing::new(request).await;
             Target::Url(base.clone()).address(&mut outgoing)?;
+
             let service = self.shared(base, tls);
             let instances = match outgoing.head.extensions.get::<NoProxy>() {
                 Some(NoProxy) => service.as_backend().instances(),
@@ -118,6 +119,7 @@ impl OutboundClient {
             let Some(&redirects) = outgoing.head.extensions.get::<Redirects>() else {
                 return any_instance(&instances, &mut outgoing, timeouts, None).await;
             };
+
             if !outgoing.upload.replayable() {
                 let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
                 let content = body::collect(upload.into_body(), usize::MAX).await;
@@ -143,6 +145,7 @@ impl OutboundClient {
                 own: None,
             },
         };
+
         let service = endpoint
             .own
             .take()
@@ -164,6 +167,7 @@ impl OutboundClient {
             authority: base.authority().clone(),
             proxy,
         };
+
         let timeout = self.settings.connect_timeout;
         let connector = Connector::new(address, Protocol::Http2, Security::Plain, timeout);
         Dialer { connector: Arc::new(connector), world: Arc::clone(&self.world) }
@@ -246,6 +250,7 @@ impl OutboundClient {
             known.used = now;
             return Arc::clone(&known.external);
         }
+
         if origins.len() >= ORIGINS_MAX {
             // Calls in flight keep their connections; only idle ones are lost.
             let oldest = origins.iter().min_by_key(|(_, known)| known.used);
@@ -253,6 +258,7 @@ impl OutboundClient {
                 origins.remove(&oldest);
             }
         }
+
         let external = External::new(
             base.root(),
             base,

@@ -85,6 +85,7 @@ impl DirectRoute {
             let mut request = Request::new(body::empty());
             let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
             *request.uri_mut() = uri?;
+
             let mut request = Outgoing::new(request).await;
             let pool = self.pool();
             let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {

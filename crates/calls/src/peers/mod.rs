@@ -156,6 +156,7 @@ impl PeerApp {
         if let Some(due) = timeouts.due() {
             headers.insert(DUE, HeaderValue::from(whole_millis(due.remaining(world.mono()))));
         }
+
         let Some(CallInfo { caller, operation, is_describe }) = info.as_deref() else { return };
         if *is_describe {
             headers.insert(PROTOCOL, HeaderValue::from_static("?"));

@@ -86,6 +86,7 @@ impl RemoteApp {
         if let Some(pool) = pool_of_caller(&self.pools.load()) {
             return Ok(pool);
         }
+
         let _guard = self.write_lock.lock();
         let mut pools = self.pools.load().to_vec();
         // Another call may have made the pool while this one waited for the lock.
@@ -95,6 +96,7 @@ impl RemoteApp {
         if pools.len() >= CALLERS_MAX {
             return Err(self.unreachable("too many apps of this process call it".into()));
         }
+
         let tls = self
             .credentials
             .tls(caller, &self.namespace, &self.app_id)

@@ -51,6 +51,7 @@ pub(crate) fn read(
     if let Some(refused) = refused(headers) {
         return Err(refused);
     }
+
     let header_text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let protocol: Option<AppProtocol> = header_text(PROTOCOL).and_then(|name| name.parse().ok());
     let clock = header_text(CLOCK).and_then(|millis| millis.parse().ok()).map(Wall);
@@ -138,6 +139,7 @@ pub(crate) fn refusal(error: &CallError) -> Response<Body> {
     if let Ok(verdict) = HeaderValue::try_from(verdict) {
         answer.headers_mut().insert(REFUSED, verdict);
     }
+
     answer.headers_mut().insert(REASON, joined(&[reason]));
     for (name, value) in error.advice() {
         answer.headers_mut().insert(name, value);
@@ -205,6 +207,7 @@ mod tests {
             assert_eq!(relayed.is_over_limit(), error.is_over_limit());
             assert!(!relayed.is_over_limit() || !relayed.is_failure());
         }
+
         let odd = http::HeaderMap::from_iter([(
             super::REFUSED,
             http::HeaderValue::from_static("who;knows"),

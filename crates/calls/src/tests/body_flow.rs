@@ -133,6 +133,7 @@ async fn server(
             Response::new(Source::body(&down))
         }
     };
+
     match protocol {
         H2c => Server::http2(world, handler).await,
         _ => Server::http1(world, handler).await,
@@ -156,6 +157,7 @@ async fn hundred_megabytes_each_way(protocol: AppProtocol) {
     });
     up.check();
     let mut content = answer.unwrap().into_body();
+
     // Now the caller does not read.
     let stopped_at = stalled(&world, &down).await;
     assert!(stopped_at <= IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
@@ -194,6 +196,7 @@ async fn echo(protocol: AppProtocol) {
     let mut content = answer.into_body();
     let stopped_at = stalled(&world, &flow).await;
     assert!(stopped_at <= 2 * IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
+
     soon(&world, async {
         while let Some(frame) = content.frame().await {
             flow.received(frame.unwrap().data_ref().map_or(0, Bytes::len));
@@ -229,6 +232,7 @@ async fn upload_beside_unread_answer(protocol: AppProtocol) {
         let answer = Response::new(Source::body(&down_sent));
         async move { answer }
     };
+
     let server = match protocol {
         H2c => Server::http2(&world, handler).await,
         _ => Server::http1(&world, handler).await,
@@ -242,6 +246,7 @@ async fn upload_beside_unread_answer(protocol: AppProtocol) {
         }
     })
     .await;
+
     let stopped_at = stalled(&world, &down).await;
     assert!(stopped_at <= IN_FLIGHT_MAX, "{stopped_at} bytes without a reader");
     drop(answer);
@@ -269,6 +274,7 @@ async fn unread_responses_hold_up_no_other_call_on_their_connection() {
         unread.push(send(&world, &channel, get("/")).await.unwrap());
     }
     stalled(&world, &flow).await;
+
     let mut next = send(&world, &channel, get("/")).await.unwrap().into_body();
     soon(&world, next.frame()).await.unwrap().unwrap();
     assert_eq!(server.accepted(), 1);

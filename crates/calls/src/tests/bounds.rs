@@ -35,16 +35,19 @@ async fn concurrency_is_limited_and_a_call_counts_until_its_body_ends() {
         Response::new(content)
     })
     .await;
+
     let settings =
         ChannelSettings { max_concurrency: Some(2), queue: 1, ..ChannelSettings::default() };
     let channel = server.channel_with(&world, Http, settings);
     let first = send(&world, &channel, get("/")).await.unwrap();
     let second = send(&world, &channel, get("/")).await.unwrap();
     assert_eq!(channel.calls(), 2);
+
     let mut third = Box::pin(send(&world, &channel, get("/")));
     assert!(hangs(&world, third.as_mut()).await);
     let fourth = send(&world, &channel, get("/")).await;
     assert!(matches!(fourth, Err(CallError::Overloaded { limit: 2, waiting: 1, .. })));
+
     // A health probe does not queue with the rest.
     let deadline = Deadline::after(&*world, LONG);
     drop(channel.probe(get("/"), deadline).await.unwrap());
@@ -87,6 +90,7 @@ async fn a_deadline_already_past_sends_nothing() {
     .await;
     let channel = server.channel(&world, Http);
     drop(send(&world, &channel, get("/")).await.unwrap());
+
     let past = Deadline(world.mono());
     let error = channel.send(get("/"), past).await.unwrap_err();
     assert!(matches!(error, CallError::Timeout { .. }), "{error}");
@@ -138,6 +142,7 @@ async fn a_stalled_body_times_out_later_if_it_is_a_stream_of_messages() {
                 std::mem::forget(feed);
                 Response::builder().header("content-type", kind).body(content).unwrap()
             };
+
             let server = match protocol {
                 Http => Server::http1(&world, handler).await,
                 _ => Server::http2(&world, handler).await,
@@ -147,9 +152,11 @@ async fn a_stalled_body_times_out_later_if_it_is_a_stream_of_messages() {
             let answer = channel.send_with(get("/"), timeouts).await.unwrap();
             let mut content = answer.into_body();
             assert!(content.frame().await.unwrap().is_ok());
+
             if !ends {
                 assert!(hangs(&world, content.frame()).await, "{kind}");
             }
+
             let error = soon(&world, content.frame()).await.unwrap().unwrap_err();
             let fault = error.downcast_ref::<BodyError>().unwrap();
             assert!(matches!(fault, BodyError::Stalled { .. }), "{fault}");
@@ -172,6 +179,7 @@ async fn a_trickling_response_head_times_out() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let call = channel.send_with(get("/"), Timeouts::idle(SHORT));
     let error = soon(&world, call).await.unwrap_err();
@@ -193,6 +201,7 @@ async fn the_overall_deadline_applies_to_a_body_that_progresses() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let whole = Deadline::after(&*world, SHORT * 2);
     let timeouts = Timeouts::idle(SHORT).end_by(whole);
@@ -244,10 +253,12 @@ async fn unused_connections_are_closed_after_a_while() {
             }
         })
         .await;
+
         let settings = ChannelSettings { idle_for: SHORT, ..ChannelSettings::default() };
         let channel = server.channel_with(&world, protocol, settings);
         drop(send(&world, &channel, post("/", "x")).await.unwrap());
         soon(&world, going.recv()).await.unwrap();
+
         // And the next call makes a new one.
         drop(send(&world, &channel, post("/", "x")).await.unwrap());
         assert_eq!(server.accepted(), 2);
@@ -261,6 +272,7 @@ async fn waiting_for_an_app_to_open_its_port() {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
     drop(reserved);
+
     let target = crate::AppTarget {
         protocol: Http,
         host: address.ip().to_string(),
@@ -271,6 +283,7 @@ async fn waiting_for_an_app_to_open_its_port() {
     let due = Deadline::after(&*world, Duration::from_secs(5));
     assert!(channel.send(Request::new(crate::body::empty()), due).await.is_err());
     assert!(channel.closed_since().is_some(), "a refused call counts as a try");
+
     let mut waiting = Box::pin(channel.wait_until_open(Duration::from_millis(5)));
     assert!(hangs(&world, waiting.as_mut()).await);
     let _listener = tokio::net::TcpListener::bind(address).await.unwrap();
@@ -291,12 +304,14 @@ async fn health_is_probed_and_reported() {
         async move { Response::builder().status(status).body(body::empty()).unwrap() }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let settings =
         ProbeSettings { interval: Duration::from_millis(5), timeout: LONG, threshold: 3 };
     let probe = http_probe(&channel, "/healthz".to_owned());
     let health = AppHealth::start(&channel, probe, settings, &(world.clone() as _));
     assert!(!channel.is_healthy(), "not probed yet");
+
     let mut told = health.subscribe();
     soon(&world, async {
         while asked.load(Ordering::SeqCst) < 3 {
@@ -305,6 +320,7 @@ async fn health_is_probed_and_reported() {
     })
     .await;
     assert_eq!(health.now(), Health::Unhealthy);
+
     well.store(true, Ordering::SeqCst);
     soon(&world, told.wait_for(|health| *health == Health::Healthy)).await.unwrap();
     assert!(channel.is_healthy());
@@ -333,10 +349,12 @@ async fn a_connection_that_outlives_one_sweep_is_closed_by_the_next() {
         }
     })
     .await;
+
     let idle_for = Duration::from_secs(2);
     let settings = ChannelSettings { idle_for, ..ChannelSettings::default() };
     let channel = server.channel_with(&world, Http, settings);
     drop(send(&world, &channel, post("/", "x")).await.unwrap());
+
     // The second call keeps the connection from being stale when the first sweep comes.
     world.sleep(idle_for / 20).await;
     drop(send(&world, &channel, post("/", "x")).await.unwrap());

@@ -124,6 +124,7 @@ async fn a_caller_that_fills_its_shards_does_not_block_others() {
     for one in &mut hanging {
         assert!(futures_util::poll!(one).is_pending());
     }
+
     let full = call(&stage, noisy, Some(&policy)).await.unwrap_err();
     assert!(matches!(full, CallError::NotAdmitted { quota: None, .. }), "{full}");
     let mut quiet = Box::pin(call(&stage, ("a", "/x", "quiet"), Some(&policy)));

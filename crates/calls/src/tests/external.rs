@@ -54,6 +54,7 @@ impl Pki {
         } else {
             builder.with_no_client_auth()
         };
+
         let chain = vec![CertificateDer::from_pem_slice(self.server.0.as_bytes()).unwrap()];
         let key = PrivateKeyDer::from_pem_slice(self.server.1.as_bytes()).unwrap();
         let mut config = builder.with_single_cert(chain, key).unwrap();
@@ -90,6 +91,7 @@ impl Pki {
                     );
                     Ok::<_, Infallible>(Response::new(body::full(said)))
                 });
+
                 let io = TokioIo::new(stream);
                 if http2 {
                     let builder = hyper::server::conn::http2::Builder::new(spawner);
@@ -187,9 +189,11 @@ async fn a_client_certificate_is_shown_and_not_shared_between_identities() {
         Some(pki.client.1.as_bytes()),
     )
     .unwrap();
+
     let timeouts = within_long(&world);
     let answer = client.send(&there, Some(&known), get("/"), timeouts).await.unwrap();
     assert!(text(answer.into_body()).await.starts_with("HTTP/1.1"));
+
     // Another identity does not reuse the first one's connection to the same address.
     let anonymous = pki.trusting();
     assert!(client.send(&there, Some(&anonymous), get("/"), timeouts).await.is_err());

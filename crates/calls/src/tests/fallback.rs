@@ -76,6 +76,7 @@ async fn failures_get_a_fallback_and_refusals_do_not() {
     let policy = with(vec![sorry()], false);
     let (status, text, how) = outcome_of(&stage, &policy, &[]).await;
     assert_eq!((status, text.as_str(), how.as_str()), (200, "sorry", "static"));
+
     // A failed write gets no fallback.
     let written = stage.call(&policy, Method::POST, &[]).await.unwrap();
     assert_eq!(written.status(), 503);
@@ -101,6 +102,7 @@ async fn the_last_good_answer_is_for_the_same_request() {
     assert!(answer.headers().contains_key("age") && !answer.headers().contains_key("set-cookie"));
     let (_, text, how) = outcome_of(&stage, &policy, &[("authorization", "you")]).await;
     assert_eq!((text.as_str(), how.as_str()), ("sorry", "static"));
+
     // A reload keeps the stored responses.
     let again_settings = policy.options().fallback.as_ref().unwrap().settings().clone();
     let after = CallPolicy::new(Policy::default(), 10)
@@ -110,6 +112,7 @@ async fn the_last_good_answer_is_for_the_same_request() {
         })
         .with_state_of(&policy);
     assert_eq!(outcome_of(&stage, &after, own).await.1, "good");
+
     // Responses that forbid storing, or are too long, are not stored.
     for says in [&[("cache-control", "no-store")] as Headers, &[("vary", "*")]] {
         let stage = Stage::new(200, says, "secret").await;
@@ -148,6 +151,7 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
         let text = format!("{} {} {}", head.method, head.uri, String::from_utf8_lossy(&sent));
         Response::new(body::full(text))
     };
+
     let server = Server::http1(&stage.world, echo).await;
     let directory = Directory::new();
     let _kept: Registration =
@@ -183,6 +187,7 @@ async fn an_alternate_target_is_called_only_when_that_is_safe() {
             log: None,
             is_sent_once: false,
         });
+
         let answer = soon(&stage.world, call).await.unwrap();
         let how = answer.headers()["outrigger-degraded"].to_str().unwrap().to_owned();
         let text = answer.into_body().collect().await.unwrap().to_bytes();
@@ -217,6 +222,7 @@ async fn a_write_that_fails_at_the_alternate_target_counts_as_sent() {
         log: None,
         is_sent_once: false,
     });
+
     let error = soon(&stage.world, call).await.unwrap_err();
     assert_eq!(stage.requests(), 1);
     assert!(!error.nothing_sent() && error.root().nothing_sent(), "{error:?}");
@@ -237,9 +243,11 @@ async fn the_target_is_not_called_while_the_flag_is_on() {
         CallPolicy::new(Policy::default(), 10)
             .with(CallOptions { fallback: Some(fallback), ..CallOptions::default() })
     };
+
     let last_good = Step::LastGood { age_max: Duration::from_secs(60) };
     let policy = flagged(vec![last_good.clone(), sorry()]);
     assert_eq!(outcome_of(&stage, &policy, &[]).await, (200, "own".to_owned(), String::new()));
+
     on.store(true, Ordering::SeqCst);
     let (_, text, how) = outcome_of(&stage, &policy, &[]).await;
     assert_eq!((text.as_str(), how.as_str()), ("own", "last-good; age=0; flag=\"shop-down\""));
@@ -250,6 +258,7 @@ async fn the_target_is_not_called_while_the_flag_is_on() {
     crate::fallback::mark(&mut substitute, "static");
     assert!(!crate::is_switched_off(substitute.headers()));
     assert_eq!(stage.requests(), 1);
+
     // If no step has a response, the error says why. The fallback does not apply to writes.
     let refused = stage.call(&flagged(vec![last_good]), Method::GET, &[]).await.unwrap_err();
     assert!(refused.to_string().contains("feature flag shop-down is on"), "{refused}");
@@ -285,9 +294,11 @@ async fn faults_look_like_network_failures_and_expire() {
     });
     let answer = stage.call(&policy, Method::GET, &[("x-chaos", "yes")]).await.unwrap();
     assert_eq!(answer.headers()["outrigger-fault"], "abort");
+
     let totals = policy.options().faults.as_ref().unwrap().totals();
     assert_eq!((totals.aborted, stage.requests()), (3, 0), "a retry takes it for a failure");
     assert_eq!(stage.call(&policy, Method::GET, &[]).await.unwrap().status(), 200);
+
     // Reloading the same settings does not restart the faults; edited settings do; and they expire.
     let same = FaultInjection::begin(
         policy.options().faults.as_ref().unwrap().settings().clone(),
@@ -300,6 +311,7 @@ async fn faults_look_like_network_failures_and_expire() {
     assert!(
         after.options().faults.as_ref().unwrap().left(now.plus(Duration::from_secs(60))).is_none()
     );
+
     after.options().faults.as_ref().unwrap().stop();
     let calm = stage.call(&after, Method::GET, &[("x-chaos", "yes")]).await.unwrap();
     assert_eq!(calm.status(), 200);
@@ -360,6 +372,7 @@ async fn a_faulted_response_does_not_outlive_the_fault() {
             HttpCacheSettings { cache, key_headers: Vec::new(), coalesce_any: false },
         )
     };
+
     let last_good = || fallback(vec![Step::LastGood { age_max: Duration::from_secs(60) }], false);
     let gone = Fault::Abort(Abort::Http(404));
     for fault in [Fault::Corrupt { every: 2 }, gone] {
@@ -372,6 +385,7 @@ async fn a_faulted_response_does_not_outlive_the_fault() {
             let policy = CallPolicy::new(Policy::default(), 10)
                 .with(CallOptions { faults: Some(faults), ..options });
             assert_ne!(outcome_of(&stage, &policy, &[]).await.1, "twenty bytes of text");
+
             policy.options().faults.as_ref().unwrap().stop();
             if policy.options().fallback.as_ref().is_some() {
                 stage.respond_with(500, &[], "down");
@@ -465,6 +479,7 @@ async fn an_alternate_target_gets_the_remaining_time() {
             log: None,
             is_sent_once: false,
         });
+
         let ended = soon(&stage.world, call).await;
         if is_whole {
             let left = ended.unwrap().into_body().collect().await.unwrap().to_bytes();

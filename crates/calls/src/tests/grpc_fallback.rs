@@ -92,6 +92,7 @@ impl Fixture {
         let path = CanonicalPath::parse_grpc(method).unwrap();
         let mut headers = HeaderMap::new();
         headers.insert("grpc-timeout", "9S".parse().unwrap());
+
         let answer = self.invoker.proxy(Invocation {
             target: &self.target,
             caller: None,
@@ -109,6 +110,7 @@ impl Fixture {
             log: None,
             is_sent_once: false,
         });
+
         let answer = soon(&self.world, answer).await;
         let (head, rest) = answer.unwrap_or_else(|error| grpc::refused(&error)).into_parts();
         let whole = soon(&self.world, rest.collect()).await.unwrap();
@@ -135,6 +137,7 @@ fn under(steps: Vec<Step<String, StaticAnswer>>, all_methods: bool) -> CallPolic
         bounds: StoreBounds::default(),
         body_max: 1_000,
     };
+
     CallPolicy::new(Policy::default(), 10).with(CallOptions {
         fallback: Some(CallFallback::new("soft", settings)),
         ..CallOptions::default()
@@ -159,6 +162,7 @@ async fn the_last_good_answer_is_for_the_same_message_of_a_safe_method() {
         let kept = fixture.outcome_of(&policy, method, message(" a")).await;
         assert_eq!(kept, ["0", "own a", "last-good; age=0"].map(str::to_owned));
     }
+
     let down = ["14", "", ""].map(str::to_owned);
     assert_eq!(fixture.outcome_of(&policy, "/shop.Catalogue/List", message(" b")).await, down);
     assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await, down);
@@ -174,6 +178,7 @@ async fn an_alternate_app_is_called_only_when_that_is_safe() {
     let elsewhere = ["0", "spare a", "alternate; target=\"spare\""].map(str::to_owned);
     let fixed = ["0", "sorry", "static"].map(str::to_owned);
     assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Show", message(" a")).await, elsewhere);
+
     // The payment may have been executed.
     assert_eq!(fixture.outcome_of(&policy, "/shop.Cart/Pay", message(" a")).await, fixed);
     // The call was refused before it was sent.

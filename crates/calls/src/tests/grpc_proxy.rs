@@ -101,9 +101,11 @@ async fn metadata_messages_and_trailers_pass_undecoded() {
         Response::builder().header("content-type", "application/grpc+proto").body(content).unwrap()
     })
     .await;
+
     let bench = Bench::new(world, &server);
     let headers =
         [("content-type", "application/grpc"), ("te", "trailers"), ("x-there-bin", "AAEC/w==")];
+
     // The body is not a valid message, and is forwarded anyway.
     let answer = bench.call(&headers, body::full(vec![0xff, 0, 0, 1])).await;
     assert_eq!(answer.headers()["content-type"], "application/grpc+proto");
@@ -127,9 +129,11 @@ async fn the_deadline_is_forwarded_and_enforced() {
         Response::new(content)
     })
     .await;
+
     let bench = Bench::new(world, &server);
     let answer = bench.call(&[("grpc-timeout", "150m")], body::empty()).await;
     assert!(verdict(answer.headers()).is_none());
+
     // The stream stalls; at the deadline it ends with a status instead of an error.
     let whole = soon(&bench.world, answer.into_body().collect()).await.unwrap();
     let trailers = whole.trailers().unwrap();
@@ -149,6 +153,7 @@ async fn without_a_deadline_a_stream_has_an_idle_timeout() {
     .await;
     let mut bench = Bench::new(world, &server);
     bench.quiet = SHORT * 3;
+
     let mut content = bench.call(&[], body::empty()).await.into_body();
     assert!(content.frame().await.unwrap().is_ok());
     assert!(hangs(&bench.world, content.frame()).await);
@@ -162,6 +167,7 @@ async fn a_call_that_is_never_answered_ends() {
     let server = Server::http2(&world, |_| async { std::future::pending().await }).await;
     let mut bench = Bench::new(world, &server);
     bench.quiet = SHORT;
+
     // A unary call, and a stalled stream.
     let (_feed, standing) = fed();
     for request in [body::full("message"), standing] {
@@ -170,6 +176,7 @@ async fn a_call_that_is_never_answered_ends() {
         assert_eq!(verdict(answer.headers()), Some("4"));
         assert!(bench.world.mono().since(began) >= SHORT);
     }
+
     // The caller's own timeout applies, even if it is longer.
     let began = bench.world.mono();
     let answer = bench.call(&[("grpc-timeout", "450m")], body::full("message")).await;
@@ -244,9 +251,11 @@ async fn a_connection_that_breaks_in_a_stream_becomes_a_status() {
         }
     })
     .await;
+
     let bench = Bench::new(world, &server);
     let mut content = bench.call(&[], body::empty()).await.into_body();
     assert!(content.frame().await.unwrap().is_ok());
+
     die.notify_one();
     let last = soon(&bench.world, content.frame()).await.unwrap().unwrap();
     assert_eq!(verdict(&last.into_trailers().unwrap()), Some("14"));
@@ -269,6 +278,7 @@ async fn a_status_that_the_policy_names_is_retried() {
         }
     })
     .await;
+
     let bench = Bench::new(world, &server);
     let retry = Retry {
         backoff: Backoff::Constant { delay: Duration::from_millis(1) },
@@ -306,6 +316,7 @@ fn timeouts_are_read_and_written() {
         assert_eq!(parsed, expected, "{text}");
     }
     assert_eq!(read("1S"), Some(Duration::from_secs(1)));
+
     for timeout in [
         Duration::ZERO,
         Duration::from_nanos(99_999_999),

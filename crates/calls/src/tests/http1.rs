@@ -35,6 +35,7 @@ async fn request_and_response_pass_unchanged() {
         answer.body(body::full(seen)).unwrap()
     })
     .await;
+
     let token = (HeaderName::from_static("x-token"), HeaderValue::from_static("secret"));
     let settings = ChannelSettings { headers: vec![token], ..ChannelSettings::default() };
     let channel = server.channel_with(&world, Http, settings);
@@ -47,6 +48,7 @@ async fn request_and_response_pass_unchanged() {
     let answer = send(&world, &channel, request).await.unwrap();
     assert_eq!(answer.status(), 418);
     assert_eq!(answer.headers()["x-answer"], "yes");
+
     let expected =
         format!("PATCH /a/b%20c?q=1&r host={} token=secret length=7 body=payload", server.address);
     assert_eq!(text(answer.into_body()).await, expected);
@@ -65,6 +67,7 @@ async fn connections_are_reused() {
         let answer = send(&world, &channel, post("/", format!("{n}"))).await.unwrap();
         assert_eq!(text(answer.into_body()).await, n.to_string());
     }
+
     // Bodies that stream in both directions, too.
     for _ in 0..10 {
         let sent = pieces(["a", "b"].map(|p| Frame::data(Bytes::from(p))));
@@ -89,6 +92,7 @@ async fn a_connection_the_server_closed_is_not_used_even_for_a_post() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     for _ in 0..100 {
         let answer = send(&world, &channel, post("/", "x")).await.unwrap();
@@ -116,9 +120,11 @@ async fn unsolicited_data_is_not_taken_for_a_response() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let answer = send(&world, &channel, post("/", "x")).await.unwrap();
     assert_eq!(text(answer.into_body()).await, "ok");
+
     sayings.recv().await.unwrap();
     let answer = send(&world, &channel, post("/", "x")).await.unwrap();
     assert_eq!(answer.status(), 200);
@@ -140,6 +146,7 @@ async fn an_idempotent_request_is_retried_when_a_reused_connection_dies() {
             }
         })
         .await;
+
         let channel = server.channel(&world, Http);
         let request = || {
             let request = Request::builder().method(method.clone()).uri("/");
@@ -148,6 +155,7 @@ async fn an_idempotent_request_is_retried_when_a_reused_connection_dies() {
         send(&world, &channel, request()).await.unwrap();
         let second = send(&world, &channel, request()).await;
         assert_eq!(second.is_ok(), expected, "{method}");
+
         if let Err(error) = second {
             assert!(matches!(error, CallError::Broken { nothing_sent: false, .. }), "{error}");
         }
@@ -174,6 +182,7 @@ async fn a_closed_port_is_an_error() {
     let server = Server::raw(&world, |_, _| async {}).await;
     let channel = server.channel(&world, Http);
     drop(server);
+
     // The listener goes away with its task, which takes a moment to notice.
     let error = soon(&world, async {
         loop {
@@ -217,6 +226,7 @@ async fn responses_of_every_framing_are_read() {
             hung_up(&mut socket).await;
         })
         .await;
+
         let channel = server.channel(&world, Http);
         let request = Request::builder().method(method).uri("/").body(body::empty()).unwrap();
         let got = soon(&world, send(&world, &channel, request)).await.expect(answer);
@@ -254,6 +264,7 @@ async fn an_invalid_response_is_an_error() {
             }
         })
         .await;
+
         let channel = server.channel(&world, Http);
         let error = soon(&world, send(&world, &channel, get("/"))).await;
         let shown = answer.get(..60).unwrap_or(&answer);
@@ -298,9 +309,11 @@ async fn trailers_pass_both_ways() {
         Response::builder().header("trailer", "x-back").body(content).unwrap()
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let mut trailers = HeaderMap::new();
     trailers.insert("x-sum", HeaderValue::from_static("42"));
+
     let content = pieces([Frame::data(Bytes::from("body")), Frame::trailers(trailers)]);
     let request = Request::post("/").header("trailer", "x-sum").header("te", "trailers");
     let answer = send(&world, &channel, request.body(content).unwrap()).await.unwrap();
@@ -323,10 +336,12 @@ async fn an_early_answer_is_passed_on_while_the_request_is_still_being_sent() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let (mut feed, content) = fed();
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     assert_eq!(soon(&world, text(answer.into_body())).await, "ok");
+
     // The response is complete and read; the upload continues anyway.
     feed.send_data(Bytes::from("late")).await.unwrap();
     drop(feed);
@@ -345,11 +360,13 @@ async fn a_refusal_ends_an_unread_upload() {
         hung_up(&mut socket).await;
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let (mut feed, content) = fed();
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     assert_eq!(answer.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(answer);
+
     // Eventually the request body is no longer read.
     let stopped = async { while feed.send_data(Bytes::from(vec![0; 65_536])).await.is_ok() {} };
     soon(&world, stopped).await;
@@ -375,6 +392,7 @@ async fn an_early_answer_outlasts_the_reset_of_its_connection() {
             }
         })
         .await;
+
         let channel = server.channel(&world, Http);
         let answer = send(&world, &channel, streaming("/", content)).await.unwrap();
         assert_eq!(answer.status(), StatusCode::NOT_FOUND);
@@ -395,6 +413,7 @@ async fn a_request_whose_body_fails_is_not_completed() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     let (mut feed, content) = fed();
     let (answer, ()) = tokio::join!(send(&world, &channel, streaming("/", content)), async {
@@ -424,12 +443,14 @@ async fn dropping_a_call_closes_its_connection_before_and_after_the_response() {
         }
     })
     .await;
+
     let channel = server.channel(&world, Http);
     tokio::select! {
         answer = send(&world, &channel, get("/")) => panic!("{answer:?}"),
         request = events.recv() => assert_eq!(request, Some("request")),
     }
     assert_eq!(soon(&world, events.recv()).await, Some("gone"));
+
     let answer = send(&world, &channel, get("/")).await.unwrap();
     assert_eq!(events.recv().await, Some("request"));
     drop(answer);
@@ -441,6 +462,7 @@ async fn an_app_can_listen_on_a_unix_socket() {
     let world = SimWorld::new(1);
     let folder = std::env::temp_dir().join(format!("calls-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
+
     let path = folder.join("app.sock");
     let listener = tokio::net::UnixListener::bind(&path).unwrap();
     let serve = async move {
@@ -452,12 +474,14 @@ async fn an_app_can_listen_on_a_unix_socket() {
             socket.write_all(OK.as_bytes()).await.unwrap();
         }
     };
+
     let target = crate::AppTarget {
         protocol: Http,
         host: "ignored".to_owned(),
         port: 1,
         socket: Some(path.clone()),
     };
+
     let channel = crate::AppChannel::new(target, ChannelSettings::default(), world.clone());
     let calls = async {
         for _ in 0..2 {

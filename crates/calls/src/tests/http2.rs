@@ -34,6 +34,7 @@ async fn many_calls_share_connections() {
         }
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let calls = (0..50).map(|n| {
         let world = &world;
@@ -62,6 +63,7 @@ async fn trailers_and_lengths_pass() {
     let channel = server.channel(&world, H2c);
     let mut trailers = HeaderMap::new();
     trailers.insert("x-sum-bin", HeaderValue::from_static("AAECAw"));
+
     let content = pieces([Frame::data(Bytes::from("body")), Frame::trailers(trailers)]);
     let answer = send(&world, &channel, streaming("/", content)).await.unwrap();
     let whole = answer.into_body().collect().await.unwrap();
@@ -122,12 +124,14 @@ async fn dropping_an_answer_cancels_the_stream_both_ways() {
         }
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let (feed, content) = fed();
     let answer = soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap();
     drop(answer);
     let error = soon(&world, ends.recv()).await.unwrap();
     assert_ne!(error, "a clean end");
+
     // The sender of the request body notices too.
     let mut feed = feed;
     soon(&world, async { while feed.send_data(Bytes::from("x")).await.is_ok() {} }).await;
@@ -146,6 +150,7 @@ async fn a_request_body_that_fails_resets_the_stream() {
         }
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let (mut feed, content) = fed();
     let (answer, ()) = tokio::join!(send(&world, &channel, streaming("/", content)), async {
@@ -171,6 +176,7 @@ async fn serve_until(
             Ok::<_, Infallible>(Response::new(body::full("done")))
         }
     });
+
     let connection = hyper::server::conn::http2::Builder::new(Spawner(world))
         .serve_connection(TokioIo::new(socket), service);
     let mut connection = std::pin::pin!(connection);
@@ -204,6 +210,7 @@ async fn after_a_goaway_open_streams_finish_and_the_next_call_reconnects() {
         answer.add_permits(1);
     });
     assert_eq!(text(first.unwrap().into_body()).await, "done");
+
     for _ in 0..10 {
         answer.add_permits(1);
         let next = soon(&world, send(&world, &channel, post("/", "2"))).await.unwrap();
@@ -237,9 +244,11 @@ async fn a_dead_connection_fails_only_its_own_streams() {
         }
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let mut first = send(&world, &channel, get("/")).await.unwrap().into_body();
     assert!(first.frame().await.unwrap().is_ok());
+
     die.notify_one();
     let error = soon(&world, first.frame()).await.unwrap().unwrap_err();
     let fault = error.downcast_ref::<BodyError>().expect("a fault of ours");
@@ -278,6 +287,7 @@ async fn a_refused_stream_is_retried_once_even_for_a_post() {
         })
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let answer = soon(&world, send(&world, &channel, post("/", "x"))).await.unwrap();
     assert_eq!(text(answer.into_body()).await, "second");
@@ -306,6 +316,7 @@ async fn a_refused_stream_with_an_unread_body_is_retried_once() {
         })
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let (mut feed, content) = fed();
     let call = send(&world, &channel, streaming("/", content));
@@ -327,6 +338,7 @@ async fn any_other_reset_is_an_error_and_nothing_is_repeated() {
         })
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     for _ in 0..2 {
         let error = soon(&world, send(&world, &channel, get("/"))).await.unwrap_err();
@@ -361,6 +373,7 @@ async fn more_streams_than_a_connection_takes_get_another_connection() {
         })
     })
     .await;
+
     let channel = server.channel(&world, H2c);
     let mut answers = Vec::new();
     for _ in 0..6 {

@@ -61,6 +61,7 @@ async fn a_permit_is_held_until_the_last_byte() {
         "{refused}"
     );
     assert_eq!(answer.body_mut().frame().await.unwrap().unwrap().into_data().unwrap(), "slow");
+
     permits.add_permits(1);
     assert_eq!(text(answer.into_body()).await, "ly");
     drop(call(&stage, &policy).await.unwrap());

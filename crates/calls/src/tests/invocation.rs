@@ -153,6 +153,7 @@ async fn request_and_response_are_forwarded_with_their_header_edits() {
             .map(|(name, value)| format!("{name}={}", value.to_str().unwrap()))
             .collect();
         seen.sort();
+
         let seen = format!("{} {}\n{}", request.method(), request.uri(), seen.join("\n"));
         Response::builder()
             .status(409)
@@ -166,6 +167,7 @@ async fn request_and_response_are_forwarded_with_their_header_edits() {
     })
     .await;
     bench.register("orders", &server);
+
     let mut headers = HeaderMap::new();
     for (name, value) in [
         ("host", "sidecar"),
@@ -179,6 +181,7 @@ async fn request_and_response_are_forwarded_with_their_header_edits() {
     ] {
         headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
     }
+
     let forwarding = Forwarding::new([127, 0, 0, 1].into(), "node");
     let edits = HeaderEdits {
         remove: &[HeaderName::from_static("x-token")],
@@ -197,6 +200,7 @@ async fn request_and_response_are_forwarded_with_their_header_edits() {
         .await
         .unwrap();
     assert_eq!(answer.status(), 409, "an answer is an answer");
+
     let (head, content) = answer.into_parts();
     assert!(!head.headers.contains_key("x-hop"));
     assert!(!head.headers.contains_key("connection") && !head.headers.contains_key("keep-alive"));
@@ -219,6 +223,7 @@ async fn addresses_resolve_to_their_targets() {
     };
     let server = Server::http1(&bench.world, echo).await;
     bench.register("orders", &server);
+
     let silent = bench.directory.register_without_port("silent", "default");
     let base = format!("http://{}/base/", server.address);
     bench.directory.set_endpoints(vec![crate::HttpEndpoint {
@@ -228,6 +233,7 @@ async fn addresses_resolve_to_their_targets() {
         tls: None,
         own: None,
     }]);
+
     let host = server.address;
     let plain = format!("http://{host}");
     let encoded = format!("http%3A%2F%2F{host}%2Fdeep");
@@ -241,6 +247,7 @@ async fn addresses_resolve_to_their_targets() {
         let answer = bench.call(Call { path: "x", query: Some("q"), ..to(address) }).await.unwrap();
         assert_eq!(text(answer.into_body()).await, expected, "{address}");
     }
+
     let fails = |address| bench.call(to(address));
     assert!(matches!(fails("absent").await, Err(CallError::NotFound { .. })));
     assert!(matches!(fails("orders.elsewhere").await, Err(CallError::NotFound { .. })));
@@ -285,6 +292,7 @@ async fn round_robin_skips_unreachable_and_unhealthy_instances() {
         channels.push(bench.register("app", &server));
         servers.push(server);
     }
+
     let six = async |bench: &Bench| {
         let mut answers = String::new();
         for _ in 0..6 {
@@ -294,10 +302,12 @@ async fn round_robin_skips_unreachable_and_unhealthy_instances() {
         answers
     };
     assert_eq!(six(&bench).await, "abcabc");
+
     channels[1].set_healthy(false);
     let answers = six(&bench).await;
     assert!(!answers.contains('b') && answers.contains('a') && answers.contains('c'), "{answers}");
     channels[1].set_healthy(true);
+
     // The listener closes with its task; wait until it does not answer.
     let gone = servers.remove(0);
     let address = gone.address;
@@ -310,6 +320,7 @@ async fn round_robin_skips_unreachable_and_unhealthy_instances() {
     .await;
     let answers = six(&bench).await;
     assert!(!answers.contains('a') && answers.len() == 6, "{answers}");
+
     channels.iter().for_each(|channel| channel.set_healthy(false));
     let error = bench.call(to("app")).await.unwrap_err();
     assert_eq!(error.to_string(), "app is not in a healthy state: app");
@@ -333,12 +344,14 @@ async fn the_access_list_checks_the_path_that_is_sent() {
         operations: vec![operation("/admin/**", Action::Deny)],
     };
     channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), vec![policy]))));
+
     let by_shop = |path| Call { path, caller: Some(&shop), ..to("app") };
     for path in ["items/a%2Fb", "a/../b"] {
         assert!(bench.call(by_shop(path)).await.is_err(), "{path}");
     }
     assert!(bench.call(by_shop("public")).await.is_ok());
     assert!(matches!(bench.call(to("app")).await, Err(CallError::Forbidden(_))), "no caller");
+
     for path in ["admin/x", "//admin/x", "%61dmin/x", "ADMIN/x", "admin;a=b/x", "/admin/"] {
         let refused = bench.call(by_shop(path)).await;
         assert!(matches!(refused, Err(CallError::Forbidden(_))), "{path}: {refused:?}");
@@ -360,12 +373,14 @@ async fn matching_statuses_are_retried_and_the_last_response_is_returned() {
         (&[302], 302, 1),
         (&[503], 503, 4),
     ];
+
     let mut servers = Vec::new();
     for (number, (statuses, status, attempts)) in cases.into_iter().enumerate() {
         let (server, asked) = scripted_server(&bench.world, statuses).await;
         let name = format!("app-{number}");
         bench.register(&name, &server);
         servers.push(server);
+
         let policy = policy(3, "500-599", None);
         let answer = bench
             .call(Call {
@@ -388,6 +403,7 @@ async fn a_small_body_of_known_length_is_kept_for_another_attempt_and_a_stream_i
     let (server, asked) = scripted_server(&bench.world, &[503, 200, 503, 200]).await;
     bench.register("app", &server);
     let policy = policy(3, "", None);
+
     // Of known length, but arriving in pieces.
     let (mut feed, content) = fed();
     let content = body::streamed(http_body_util::Limited::new(content, 100));
@@ -398,6 +414,7 @@ async fn a_small_body_of_known_length_is_kept_for_another_attempt_and_a_stream_i
         policy: Some(&policy),
         ..to("app")
     };
+
     let (answer, ()) = tokio::join!(bench.call(call), async {
         feed.send_data(Bytes::from("01234")).await.unwrap();
         feed.send_data(Bytes::from("56789")).await.unwrap();
@@ -444,10 +461,12 @@ async fn each_path_has_a_breaker_that_reports_being_open() {
     for _ in 0..3 {
         assert_eq!(bench.call(call("bad", &policy)).await.unwrap().status(), 500);
     }
+
     let error = bench.call(call("bad", &policy)).await.unwrap_err();
     assert!(matches!(error, CallError::BreakerOpen { .. }), "{error}");
     assert_eq!(bench.call(call("other", &policy)).await.unwrap().status(), 500, "another path");
     assert_eq!(asked.load(Ordering::SeqCst), 4);
+
     // Streams count, too.
     let touchy = self::policy(0, "", Some(0));
     let stream = pieces([Frame::data(Bytes::from("x")), Frame::data(Bytes::from("y"))]);
@@ -475,6 +494,7 @@ async fn an_attempt_has_its_own_timeout_and_the_call_its_deadline() {
     })
     .await;
     bench.register("app", &server);
+
     let mut settings = policy(5, "", None).policy().clone();
     settings.timeout = Some(SHORT);
     let policy = CallPolicy::new(settings, 1);
@@ -504,10 +524,12 @@ async fn a_policy_timeout_replaces_the_default_one() {
         }
     })
     .await;
+
     let _channel = bench.register("slow", &server);
     let general = Some(Timeouts::idle(SHORT));
     let error = bench.call(Call { timeouts: general, ..to("slow") }).await.unwrap_err();
     assert!(matches!(error, CallError::Timeout { .. }), "{error}");
+
     let named = general.map(|p| p.answer_by(Deadline::after(&*bench.world, LONG)));
     assert!(bench.call(Call { timeouts: named, ..to("slow") }).await.is_ok());
     let policy = CallPolicy::new(Policy { timeout: Some(LONG), ..Policy::default() }, 1);
@@ -526,6 +548,7 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     let target = crate::AppTarget { protocol: Http, host, port, socket: None };
     let channel = crate::AppChannel::new(target, ChannelSettings::default(), bench.world.clone());
     bench.registrations.push(bench.directory.register("away", "default", channel));
+
     let reconnect = Retry {
         backoff: Backoff::Constant { delay: SHORT / 3 },
         max_retries: Some(3),
@@ -539,6 +562,7 @@ async fn an_unreachable_app_is_waited_for_and_receives_the_call_once() {
     let error = bench.call(Call { reconnect, ..to("away") }).await.unwrap_err();
     assert!(matches!(error, CallError::Connect { .. }), "{error}");
     assert!(bench.world.mono().since(began) >= SHORT);
+
     // There is no waiting without time for it, nor under a policy that has its own retry.
     let began = bench.world.mono();
     let short = Timeouts::idle(LONG).answer_by(Deadline::after(&*bench.world, LONG / 2));
@@ -584,6 +608,7 @@ async fn unlimited_retries_end_at_a_deadline() {
     };
     let policy = CallPolicy::new(Policy { retry: Some(retry), ..Policy::default() }, 1);
     let timeouts = Some(Timeouts::idle(LONG).stream_idle(SHORT));
+
     // On a busy machine the deadline can fall into an attempt, which is a timeout, or leave room for only one.
     for _ in 0..10 {
         let began = bench.world.mono();
@@ -606,6 +631,7 @@ async fn a_connect_failure_is_retried_even_for_a_post_until_the_app_is_there() {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
     drop(reserved);
+
     let target = crate::AppTarget {
         protocol: Http,
         host: address.ip().to_string(),
@@ -614,11 +640,13 @@ async fn a_connect_failure_is_retried_even_for_a_post_until_the_app_is_there() {
     };
     let channel = crate::AppChannel::new(target, ChannelSettings::default(), bench.world.clone());
     bench.registrations.push(bench.directory.register("late", "default", channel));
+
     let policy = policy(100_000, "", None);
     let call =
         Call { method: Method::POST, body: body::full("x"), policy: Some(&policy), ..to("late") };
     let mut call = Box::pin(bench.call(call));
     assert!(hangs(&bench.world, call.as_mut()).await);
+
     let listener = tokio::net::TcpListener::bind(address).await.unwrap();
     let serve = async {
         let (mut socket, _) = listener.accept().await.unwrap();
@@ -641,6 +669,7 @@ async fn content_length_is_correct_in_both_directions() {
     })
     .await;
     bench.register("app", &server);
+
     let post = |content, stated: Option<&'static str>| {
         let mut headers = HeaderMap::new();
         if let Some(stated) = stated {
@@ -649,6 +678,7 @@ async fn content_length_is_correct_in_both_directions() {
         headers.insert("transfer-encoding", HeaderValue::from_static("gzip, chunked"));
         Call { method: Method::POST, body: content, headers, ..to("app") }
     };
+
     let stream = || pieces(["abc", "def"].map(|piece| Frame::data(Bytes::from(piece))));
     for (call, expected) in [
         (post(body::full("abcd"), Some("99")), "Some(\"4\") false 4"),

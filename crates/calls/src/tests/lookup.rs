@@ -80,6 +80,7 @@ impl PeerConnector for CountingConnector {
             // This endpoint never answers.
             return Box::pin(std::future::pending());
         }
+
         let way = if port == 666 {
             let source = std::io::ErrorKind::ConnectionRefused.into();
             Err(CallError::Connect { target: endpoint.name.to_string(), source })
@@ -187,6 +188,7 @@ async fn unreachable_endpoints_do_not_block_reachable_ones() {
     let fixture = fixture(LookupSettings::default(), true);
     let dead = (10_000..10_040).map(endpoint);
     fixture.known.set_result("cart.prod", Ok(dead.chain([endpoint(1), endpoint(2)]).collect()));
+
     // The reachable endpoints may come after forty unreachable ones; the next lookup begins with those not yet tried.
     drop(fixture.find("cart").await);
     fixture.seconds(12).await;
@@ -229,6 +231,7 @@ async fn the_cache_is_bounded_and_evicts_idle_names() {
         fixture.find(app).await.unwrap();
         fixture.seconds(1).await;
     }
+
     let known = || fixture.directory.apps().into_iter().map(|(app, ..)| app).collect::<Vec<_>>();
     assert_eq!(known(), ["b", "c"], "the one used longest ago made room");
     fixture.seconds(50).await;
@@ -247,6 +250,7 @@ async fn an_id_alone_finds_an_app_of_another_namespace_on_this_machine() {
     let found = fixture.find("cart").await.unwrap();
     assert_eq!((ports(&found), found.namespace()), (vec![8], "dev"));
     assert!(matches!(fixture.find("cart.prod").await, Err(CallError::NotFound { .. })));
+
     // An app in the caller's own namespace comes first, even on another host.
     fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
     fixture.seconds(60).await;
@@ -286,6 +290,7 @@ async fn local_instances_come_first_then_the_own_zone_then_the_rest() {
     fixture.seconds(1).await;
     let found = fixture.find("cart").await.unwrap();
     assert_eq!(ports(&found), [8, 9, 2, 3, 1]);
+
     let picks = |times: usize| -> HashMap<u16, usize> {
         (0..times).fold(HashMap::new(), |mut picks, _| {
             *picks
@@ -295,6 +300,7 @@ async fn local_instances_come_first_then_the_own_zone_then_the_rest() {
         })
     };
     assert_eq!(picks(10), HashMap::from([(8, 5), (9, 5)]));
+
     own.set_healthy(false);
     second.set_healthy(false);
     let spilled = picks(400);

@@ -61,6 +61,7 @@ impl Owner {
                         Ok::<_, Infallible>(relay.answer(request.map(body::streamed)).await)
                     }
                 });
+
                 let tasks = Spawner(spawner.clone());
                 let serve = async move {
                     let socket = TokioIo::new(socket);
@@ -75,6 +76,7 @@ impl Owner {
                 drop(spawner.spawn("connection", Box::pin(serve)));
             }
         };
+
         let accept_task = Some(world.spawn("accept", Box::pin(accept_task)));
         let world = world.clone();
         Self { world, directory, registrations: Vec::new(), folder, accept_task }
@@ -234,9 +236,11 @@ async fn the_owner_knows_the_caller_and_applies_its_own_rules() {
     let open = Operation { name: "/open".to_owned(), verbs: Vec::new(), action: Action::Allow };
     let policy = CallerPolicy { caller: friend, default: None, operations: vec![open] };
     channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), vec![policy]))));
+
     let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     assert!(front.call(Call::default()).await.is_ok());
+
     let spoofed = || {
         let mut headers = HeaderMap::new();
         headers.insert("outrigger-peer-caller", HeaderValue::from_static("public/default/friend"));
@@ -281,6 +285,7 @@ async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
     .await;
     let mut owner = Owner::new(&world, Grpc);
     owner.host("app", &server, Grpc);
+
     let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Grpc, owner.socket()))]);
     let (mut feed, content) = fed();
@@ -288,6 +293,7 @@ async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
     headers.insert("content-type", HeaderValue::from_static("application/grpc"));
     headers.insert("te", HeaderValue::from_static("trailers"));
     headers.insert("grpc-timeout", HeaderValue::from_static("15S"));
+
     let call = Call {
         method: Method::POST,
         path: "/test.Echo/Talk",
@@ -299,6 +305,7 @@ async fn grpc_streams_both_ways_with_trailers_and_the_remaining_time() {
     };
     let answer = front.call(call).await.unwrap();
     assert_eq!(answer.headers().get("grpc-status"), None, "{answer:?}");
+
     let mut answer = answer.into_body();
     for word in ["one", "two"] {
         feed.send_data(Bytes::from(word)).await.unwrap();
@@ -320,6 +327,7 @@ async fn a_call_fails_over_from_unavailable_instances() {
     let ill = echo(&world, "ill").await;
     let mut owners: Vec<Owner> = (0..4).map(|_| Owner::new(&world, Http)).collect();
     owners[0].host("app", &well, Http);
+
     // Four instances: an unhealthy app, a process that no longer hosts the app, an app that does not listen, a dead
     // process.
     owners[1].host("app", &ill, Http).set_healthy(false);
@@ -330,6 +338,7 @@ async fn a_call_fails_over_from_unavailable_instances() {
     let gone_at = gone.socket();
     gone.accept_task.unwrap().abort();
     tokio::task::yield_now().await;
+
     let front = CallerProcess::new(&world);
     let sockets = owners.iter().map(Owner::socket).chain([gone_at]);
     let ways: Vec<_> = sockets.map(|socket| Some(front.way("app", Http, socket))).collect();
@@ -342,6 +351,7 @@ async fn a_call_fails_over_from_unavailable_instances() {
     assert_eq!(front.gone.load(Ordering::SeqCst), 1, "asked once, and never again");
     let dead = ways[4].as_ref().unwrap();
     assert!(!dead.is_healthy());
+
     // An app of this process does not see the peer headers of the attempt at the closed socket either.
     let here = front.directory.register("app", "default", well.channel(&world, Http));
     for socket in ["missing", "missing-too"] {
@@ -353,6 +363,7 @@ async fn a_call_fails_over_from_unavailable_instances() {
         }
     }
     drop(here);
+
     // Without a healthy instance, the error of the last one is returned.
     front.knows("app", vec![ways[1].clone()]);
     let refused = front.call(Call::default()).await.unwrap_err();
@@ -369,6 +380,7 @@ async fn round_robin_covers_own_and_peer_instances() {
     let there = echo(&world, "there").await;
     let mut owner = Owner::new(&world, Http);
     owner.host("app", &there, Http);
+
     let front = CallerProcess::new(&world);
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     let registration = front.directory.register("app", "default", here.channel(&world, Http));
@@ -377,6 +389,7 @@ async fn round_robin_covers_own_and_peer_instances() {
         said.push(text(front.call(Call::default()).await.unwrap().into_body()).await);
     }
     assert_eq!(said.iter().filter(|line| line.starts_with("here")).count(), 2, "{said:?}");
+
     // Peer calls reach only the apps of this process, so that no call loops.
     assert_eq!(front.directory.hosted("app", "default").unwrap().channels().len(), 1);
     drop(registration);
@@ -396,6 +409,7 @@ async fn a_sent_call_is_not_retried_and_the_owner_enforces_its_deadline() {
     .await;
     let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
     owners.iter_mut().for_each(|owner| drop(owner.host("app", &server, Http)));
+
     let front = CallerProcess::new(&world);
     let ways = owners.iter().map(|owner| Some(front.way("app", Http, owner.socket()))).collect();
     front.knows("app", ways);
@@ -419,6 +433,7 @@ async fn logical_clocks_order_a_call_before_its_effects_despite_skew() {
     front.knows("app", vec![Some(front.way("app", Http, owner.socket()))]);
     let before = stamp(&fast);
     assert!(stamp(&slow) < before);
+
     front.call(Call::default()).await.unwrap();
     let there = stamp(&slow);
     assert!(there > before);
@@ -503,6 +518,7 @@ async fn an_instance_that_has_refused_a_call_is_passed_over_for_a_while() {
     let mut owners = [Owner::new(&world, Http), Owner::new(&world, Http)];
     let starting = owners[0].host("app", &one, Http);
     owners[1].host("app", &two, Http);
+
     let front = CallerProcess::new(&world);
     let ways: Vec<_> = owners.iter().map(|it| front.way("app", Http, it.socket())).collect();
     front.knows("app", ways.iter().cloned().map(Some).collect());

@@ -144,6 +144,7 @@ async fn an_attempt_carries_its_remaining_time_and_number() {
     let answer = stage.call(Method::GET, &headers, Some(&policy)).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert!(!answer.headers().contains_key(RETRY));
+
     let seen = stage.seen.lock();
     let left = |number: usize| -> u64 {
         seen[number]["outrigger-timeout-ms"].to_str().unwrap().parse().unwrap()
@@ -186,6 +187,7 @@ async fn an_unsent_retry_does_not_hide_that_the_first_attempt_was_sent() {
         CallerLimits::default(),
         0,
     ))));
+
     let policy = CallPolicy::new(Policy { restraint: None, budget: None, ..restrained() }, 10);
     for nothing_sent in [false, true] {
         let error = stage.call(Method::POST, &[], Some(&policy)).await.unwrap_err();
@@ -214,6 +216,7 @@ async fn a_rate_limit_error_names_the_quota_and_survives_a_reload() {
     let limited = Policy { rate: Some(Quota::new(1, hour)), ..Policy::default() };
     let policy = CallPolicy::new(limited.clone(), 10);
     assert!(stage.call(Method::GET, &[], Some(&policy)).await.is_ok());
+
     let error = stage.call(Method::GET, &[], Some(&policy)).await.unwrap_err();
     assert!(matches!(error, CallError::NotAdmitted { quota: Some(_), .. }), "{error}");
     assert!(error.nothing_sent());
@@ -292,6 +295,7 @@ async fn an_app_whose_runtime_sheds_calls_is_not_taken_for_broken() {
     policy.retry.as_mut().unwrap().matching = Matching::parse("429,500-599", "").unwrap();
     let policy = CallPolicy::new(policy, 10);
     assert!(stage.call(Method::GET, &[], Some(&policy)).await.is_ok());
+
     for _ in 0..3 {
         // Its `Retry-After` is longer than any caller waits, so it is called once, and the breaker stays closed.
         let error = stage.call(Method::GET, &[], Some(&policy)).await.unwrap_err();
@@ -326,6 +330,7 @@ async fn a_full_bulkhead_rejects_calls() {
     let policy = CallPolicy::new(policy, 10);
     let mut first = Box::pin(stage.call(Method::GET, &[], Some(&policy)));
     assert!(futures_util::poll!(&mut first).is_pending());
+
     let error = stage.call(Method::GET, &[], Some(&policy)).await.unwrap_err();
     let CallError::NotAdmitted { reason, quota: None, .. } = error else { panic!("{error}") };
     assert_eq!(reason, reason::BULKHEAD_FULL);
@@ -358,6 +363,7 @@ async fn a_failing_instance_is_ejected_and_an_unreachable_one_is_skipped() {
         });
         servers.push(server.await);
     }
+
     let outbound = OutboundClient::new(OutboundSettings::default(), world.clone());
     let invoker = Invoker::new(outbound, world.clone());
     let directory = Directory::new();
@@ -418,6 +424,7 @@ async fn a_balancer_skips_a_recently_unreachable_instance() {
     })
     .await;
     let Ok(Target::App(instances)) = directory.resolve("app", "default") else { panic!("no app") };
+
     // It was never ejected: one failure is not enough for that.
     let policy = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { balance: Some(BalanceSettings::default()), ..CallOptions::default() });

@@ -57,6 +57,7 @@ async fn connections_are_limited_and_a_waiter_gets_a_free_one() {
         }
     })
     .await;
+
     let pool = pool(&world, &server, Protocol::Http1, |s| s.http1_max = Some(2));
     let calls = (0..20).map(|_| async {
         let answer = call(&pool, within_long(&world)).await.unwrap();
@@ -113,6 +114,7 @@ async fn new_connections_are_rate_limited() {
     let began = world.mono();
     let calls = (0..25).map(|_| async { call(&pool, within_long(&world)).await.unwrap() });
     soon(&world, futures_util::future::join_all(calls)).await;
+
     let took = world.mono().since(began);
     assert!(took >= Duration::from_millis(200), "20 at once, 5 at 20 a second: {took:?}");
     assert_eq!(server.accepted(), 25);
@@ -132,6 +134,7 @@ async fn a_caller_that_stops_waiting_for_a_connection_delays_no_other() {
     let calls = futures_util::future::join_all((0..200).map(|_| call(&pool, hasty())));
     let made = soon(&world, calls).await.iter().filter(|made| made.is_ok()).count();
     assert!(made < 20, "{made} at once, with ten a second");
+
     let began = world.mono();
     soon(&world, call(&pool, within_long(&world))).await.unwrap();
     let took = world.mono().since(began);
@@ -180,6 +183,7 @@ async fn keep_alive_detects_a_dead_peer_while_calls_wait() {
     while !silent.load(SeqCst) {
         tokio::task::yield_now().await;
     }
+
     let began = world.mono();
     let broken = soon(&world, call(&pool, within_long(&world))).await.unwrap_err();
     let took = world.mono().since(began);
@@ -202,6 +206,7 @@ async fn keep_alive_does_not_close_a_slow_peer() {
         }
     })
     .await;
+
     let moment = Duration::from_millis(20);
     let keep_alive = KeepAlive { after: moment, within: LONG, again: moment };
     let pool = pool(&world, &server, Protocol::Http2, |s| s.keep_alive = Some(keep_alive));
@@ -222,6 +227,7 @@ async fn an_app_that_was_not_reached_counts_as_unavailable_for_a_while() {
     let channel = server.channel(&world, Http);
     send(&world, &channel, get("/")).await.unwrap();
     assert!(!channel.is_unavailable());
+
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     channel.set_port(closed);
     send(&world, &channel, get("/")).await.unwrap_err();
@@ -244,6 +250,7 @@ async fn a_host_with_several_addresses_is_reached_at_the_one_that_listens() {
     })
     .await;
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
+
     // It listens on one family only; the name has both on most machines.
     let base = Base::parse(&format!("http://localhost:{}", server.address.port())).unwrap();
     let answer =
@@ -260,6 +267,7 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
             Response::new(body::full(format!("{name} {host} {}", request.uri())))
         }
     };
+
     let one = Server::http1(&world, named("one")).await;
     let two = Server::http1(&world, named("two")).await;
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -274,10 +282,12 @@ async fn a_service_at_several_endpoints_is_called_by_its_own_name_wherever_it_an
         ServiceLocation::Endpoints(endpoints.endpoints()),
         ConnectionLimits::default(),
     ));
+
     let name = "shop".to_owned();
     let endpoint = HttpEndpoint { name, base, headers: Vec::new(), tls: None, own };
     let target = Target::Endpoint(Arc::new(endpoint));
     let invoker = Invoker::new(client, Arc::clone(&world) as _);
+
     // Round-robin: with two reachable endpoints, the default strategy would stay with the faster one.
     let turns = BalanceSettings { strategy: Strategy::RoundRobin, ..BalanceSettings::default() };
     let balanced = CallPolicy::new(Policy::default(), 10)
@@ -338,6 +348,7 @@ async fn the_connect_timeout_of_a_policy_applies() {
     // Nothing accepts connections here, and the backlog is full.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
     let listener = socket.listen(1).unwrap();
     let address = listener.local_addr().unwrap();
     let mut waiting = Vec::new();
@@ -349,6 +360,7 @@ async fn the_connect_timeout_of_a_policy_applies() {
         }
     }
     assert!(waiting.len() < 16, "the line is longer than agreed");
+
     let client = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world) as _);
     let invoker = Invoker::new(client, Arc::clone(&world) as _);
     let target = Target::Url(Base::parse(&format!("http://{address}")).unwrap());
@@ -373,6 +385,7 @@ async fn the_connect_timeout_of_a_policy_applies() {
         is_sent_once: false,
         timeouts: within_long(&world),
     });
+
     let error = soon(&world, call).await.unwrap_err();
     assert!(matches!(error, CallError::Timeout { waiting_for: Phase::Connection, .. }), "{error}");
     let took = world.mono().since(began);

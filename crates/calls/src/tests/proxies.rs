@@ -52,6 +52,7 @@ async fn plain_requests_are_forwarded_with_the_whole_url() {
         assert_eq!(text(response.into_body()).await, expected);
     }
     assert_eq!((proxy.accepted(), service.accepted()), (1, 0));
+
     let mut direct = get("/a");
     direct.extensions_mut().insert(NoProxy);
     let response = client.send(&base, None, direct, within_long(&world)).await.unwrap();
@@ -77,6 +78,7 @@ async fn tls_goes_through_a_tunnel_and_is_verified() {
         drop(tokio::io::copy_bidirectional(&mut socket, &mut onward).await);
     })
     .await;
+
     let send = async |password: &str, host: &str| {
         let client = client(&world, &format!("http://ann:{password}@{}", proxy.address));
         let base = Base::parse(&format!("https://{host}:{}", address.port())).unwrap();
@@ -86,6 +88,7 @@ async fn tls_goes_through_a_tunnel_and_is_verified() {
     };
     let expected = format!("HTTP/2.0 shop.test:{} /a x", address.port());
     assert_eq!(send("p%40ss", "shop.test").await.unwrap(), expected);
+
     let misnamed = send("p%40ss", "other.test").await.unwrap_err().to_string();
     assert!(misnamed.contains("not valid for name"), "{misnamed}");
     let refused = send("hunter2", "shop.test").await.unwrap_err();

@@ -95,6 +95,7 @@ async fn a_failure_after_a_redirect_does_not_invite_another_write() {
         let request = post(&format!("/303?{location}"), "pay");
         assert_eq!(send(&world, &origin, AnyHost, request).await.unwrap(), "303");
     }
+
     let request = post(&format!("/307?{broken}"), "pay");
     assert!(!send(&world, &origin, AnyHost, request).await.unwrap_err().nothing_sent());
     let endless = send(&world, &origin, AnyHost, get("/302")).await.unwrap_err();

@@ -66,6 +66,7 @@ impl Stage {
             }
         })
         .await;
+
         let outbound = OutboundClient::new(OutboundSettings::default(), world.clone());
         let invoker = Invoker::new(outbound, world.clone());
         let directory = Directory::new();
@@ -163,6 +164,7 @@ async fn a_response_is_cached_for_its_lifetime_and_has_an_age() {
     let (_, text, found) = stage.get(&policy, &[]).await;
     assert!(text == "one" && found.starts_with("outrigger; hit; ttl="), "{text} {found}");
     assert_eq!(stage.requests(), 1);
+
     // A write is forwarded, and invalidates the entry.
     let written = stage.call(&policy, Method::POST, &[]).await.unwrap();
     assert_eq!(written.headers()["cache-status"], "outrigger; fwd=method");
@@ -186,6 +188,7 @@ async fn a_write_invalidates_the_entries_for_all_key_headers() {
     let b: Headers = &[("x-tenant", "b")];
     stage.get(&policy, a).await;
     assert!(stage.get(&policy, a).await.2.contains("hit"));
+
     stage.respond_with(200, MINUTE, "two");
     stage.call(&policy, Method::POST, b).await.unwrap();
     assert_eq!(stage.get(&policy, a).await.1, "two");
@@ -226,6 +229,7 @@ async fn a_private_response_is_not_shared() {
         }
         assert_eq!(stage.requests(), 2, "{says:?}");
     }
+
     // A public response is stored, per user if the policy names the header that identifies the user.
     let public: Headers = &[("cache-control", "public, max-age=60")];
     let stage = Stage::new(200, public, "all").await;
@@ -256,6 +260,7 @@ async fn ten_thousand_readers_of_one_expired_answer_are_one_call() {
         let policy = Arc::clone(&policy);
         readers.spawn(async move { stage.get(&policy, &[]).await });
     }
+
     // All readers wait, and the target has been called once for all of them.
     while stage.requests() < 2 {
         tokio::task::yield_now().await;
@@ -280,6 +285,7 @@ async fn a_waiter_for_another_variant_makes_its_own_call() {
         let stage = Arc::new(Stage::new(status, says, "theirs").await);
         let policy = Arc::new(with_state_of(settings()));
         stage.may_answer.send_replace(false);
+
         let reader = |headers: Headers| {
             let stage = Arc::clone(&stage);
             let policy = Arc::clone(&policy);
@@ -291,6 +297,7 @@ async fn a_waiter_for_another_variant_makes_its_own_call() {
         while stage.requests() < 1 {
             tokio::task::yield_now().await;
         }
+
         let second = reader(&[("x-user", "b")]);
         for _ in 0..10 {
             tokio::task::yield_now().await;
@@ -323,6 +330,7 @@ async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
     let policy = Arc::new(with_state_of(settings()));
     stage.may_answer.send_replace(false);
+
     let reader = || {
         let stage = Arc::clone(&stage);
         let policy = Arc::clone(&policy);
@@ -334,6 +342,7 @@ async fn a_cancelled_reader_does_not_cancel_the_shared_call() {
     while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
+
     let second = reader();
     for _ in 0..10 {
         tokio::task::yield_now().await;
@@ -354,6 +363,7 @@ async fn a_stale_entry_is_revalidated_and_served_when_the_target_fails() {
     let (status, text, found) = stage.get(&policy, &[]).await;
     assert_eq!((status, text.as_str()), (200, "old"));
     assert!(found.starts_with("outrigger; fwd=stale; fwd-status=304"), "{found}");
+
     // The caller's validator is compared in the cache.
     let answer = stage.call(&policy, Method::GET, &[("if-none-match", "v1")]).await.unwrap();
     assert_eq!(answer.status(), 304);
@@ -376,6 +386,7 @@ async fn stale_while_revalidate_responds_at_once_and_refreshes() {
     stage.respond_with(200, MINUTE, "new");
     let (_, text, found) = stage.get(&policy, &[]).await;
     assert!(text == "old" && found.starts_with("outrigger; hit; ttl="), "{text} {found}");
+
     let mut text = String::new();
     for _ in 0..1_000 {
         text = stage.get(&policy, &[]).await.1;
@@ -398,6 +409,7 @@ async fn a_failure_is_shared_with_all_waiters_and_long_responses_stream() {
         let policy = Arc::clone(&policy);
         readers.spawn(async move { stage.get(&policy, &[]).await.0 });
     }
+
     while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
@@ -441,6 +453,7 @@ async fn memory_is_bounded_and_a_reload_keeps_the_entries() {
         .with(CallOptions { cache: Some(cache), ..CallOptions::default() })
         .with_state_of(&policy);
     assert!(stage.get(&after, &[]).await.2.starts_with("outrigger; hit"));
+
     let other = with_state_of(settings()).with_state_of(&after);
     assert!(stage.get(&other, &[]).await.2.contains("fwd=miss"), "other bounds, another cache");
     assert_eq!((after.options().cache.as_ref().unwrap().len(), stage.requests()), (1, 2));
@@ -453,6 +466,7 @@ async fn a_shared_call_has_its_first_callers_deadline_and_waiters_restart_it() {
     let stage = Arc::new(Stage::new(200, MINUTE, "there").await);
     let policy = Arc::new(with_state_of(settings()));
     stage.close();
+
     let reader = |headers: Headers| {
         let stage = Arc::clone(&stage);
         let policy = Arc::clone(&policy);
@@ -464,6 +478,7 @@ async fn a_shared_call_has_its_first_callers_deadline_and_waiters_restart_it() {
     while stage.requests() < 1 {
         tokio::task::yield_now().await;
     }
+
     let within_long = reader(&[]);
     let late = hasty.await.unwrap().unwrap_err();
     assert!(matches!(late.root(), CallError::Timeout { .. }), "{late}");
@@ -488,10 +503,12 @@ async fn an_endless_response_is_not_buffered() {
             let answer = Response::builder().header("content-type", kind);
             answer.body(body::streamed(http_body_util::StreamBody::new(rest))).unwrap()
         };
+
         let server = Server::http1(&stage.world, endless).await;
         let directory = Directory::new();
         let _kept = directory.register("endless", "default", server.channel(&stage.world, Http));
         stage.target = directory.resolve("endless", "default").unwrap();
+
         let policy =
             with_state_of(CacheSettings { fresh_for: Duration::from_secs(60), ..settings() });
         let asks: Headers = Box::leak(Box::new([("outrigger-timeout-ms", time)]));
@@ -499,6 +516,7 @@ async fn an_endless_response_is_not_buffered() {
         let mut answer = stage.call(&policy, Method::GET, asks).await.unwrap();
         let took = stage.world.mono().since(begun);
         assert!(took < Duration::from_secs(3), "{kind}: {took:?}");
+
         let first = answer.body_mut().frame().await.unwrap().unwrap();
         assert_eq!(first.data_ref().unwrap(), "one");
         assert_eq!(answer.headers()["cache-status"], "outrigger; fwd=miss; stored=?0");

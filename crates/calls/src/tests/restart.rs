@@ -94,12 +94,14 @@ async fn a_call_waits_for_an_app_that_restarts_as_its_policy_says() {
         let answer = fixture.call_meanwhile(Some(&policy), None, sent).await;
         assert_eq!(answer.unwrap(), "again");
     }
+
     let balanced = for_ever().with(crate::CallOptions {
         balance: Some(BalanceSettings::default()),
         ..crate::CallOptions::default()
     });
     let answer = fixture.call_meanwhile(Some(&balanced), None, body::full("x")).await;
     assert_eq!(answer.unwrap(), "again");
+
     // Without a policy, the default reconnect bridges only a short gap.
     let short = every(SHORTLY, Some(100));
     let answer = fixture.call_meanwhile(None, Some(&short), stream()).await;

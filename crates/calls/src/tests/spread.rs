@@ -53,6 +53,7 @@ impl Fixture {
             Arc::clone(&own),
         );
         Arc::get_mut(&mut client).unwrap().dns = dns.clone();
+
         let base = Base::parse(&format!("http://shop.example:{port}")).unwrap();
         let limits = ConnectionLimits::default();
         let external = client.external("shop", &base, None, location, limits);
@@ -122,6 +123,7 @@ async fn an_address_that_fails_is_ejected() {
         slow_start: Duration::ZERO,
         ..BalanceSettings::default()
     };
+
     let policy = CallPolicy::new(Policy::default(), 10)
         .with(CallOptions { balance: Some(balance), ..CallOptions::default() });
     let counts = fixture.count_responses(60, Some(&policy)).await;
@@ -144,6 +146,7 @@ async fn srv_records_give_endpoints_and_their_shares() {
         ],
         ..Zone::default()
     };
+
     let server = DnsServer::start(zone).await;
     let dns = server.client(DnsSettings::default());
     let records = ServiceLocation::Records("_http._tcp.shop.example.");
@@ -156,11 +159,13 @@ async fn srv_records_give_endpoints_and_their_shares() {
         }),
         ..CallOptions::default()
     });
+
     for policy in [None, Some(&balanced)] {
         fixture.count_responses(1, policy).await;
         let counts = fixture.count_responses(80, policy).await;
         assert!((55..=65).contains(&counts["one"]), "{counts:?}");
     }
+
     let nowhere = Fixture::asking(&world, &dns, 1, ServiceLocation::Records("_none._tcp.example."));
     let refused = nowhere.call(None).await.unwrap_err();
     assert!(refused.to_string().contains("SRV"), "{refused}");

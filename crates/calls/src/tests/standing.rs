@@ -29,6 +29,7 @@ impl Others {
         let world = SimWorld::new(1);
         let directory = Directory::new();
         directory.set_zone(own_zone.map(Into::into));
+
         let mut names = Vec::new();
         let mut silent = Vec::new();
         let mut apps = Vec::new();
@@ -110,6 +111,7 @@ async fn weights_and_zones_are_respected() {
     let turns = others.turns();
     assert_eq!(turns.len(), 2, "{turns:?}");
     assert!((8..=12).contains(&turns["west1"]), "{turns:?}");
+
     // Far instances get calls when no near one can take them.
     for near in [1, 2] {
         others.names[near].1.set_ready(false);
@@ -144,6 +146,7 @@ async fn an_instance_that_lacks_a_requirement_is_skipped() {
     assert_eq!(others.turns(), BTreeMap::from([("0", 30), ("1", 30)]));
     assert_eq!(others.turns_for(&needs("find")), BTreeMap::from([("0", 30), ("1", 30)]));
     assert_eq!(others.turns_for(&needs("find, pay")), BTreeMap::from([("1", 60)]));
+
     // A balancer applies the same rule.
     let Ok(Target::App(instances)) = others.directory.resolve("a", "default") else { panic!() };
     let world = SimWorld::new(1);
@@ -156,6 +159,7 @@ async fn an_instance_that_lacks_a_requirement_is_skipped() {
         assert!(Arc::ptr_eq(&chosen.preferred().channel, &others.names[1].1));
     }
     unready(1, &["pay"]);
+
     let refused = instances.pick(&[], &needs("pay")).unwrap_err();
     assert!(matches!(&refused, CallError::Unready { need, .. } if need == "pay"), "{refused}");
     assert!(refused.nothing_sent());

@@ -53,6 +53,7 @@ async fn records_replace_the_former_ones_and_are_read_with_the_rows_of_0_4() {
         allows_leftovers: false,
         is_strict: false,
     };
+
     let of_app = |table| Table::<(String,), Stored>::new(table).key(&("shop".to_owned(),));
     let put = |key, value| Write::Put { key, value: Bytes::from_static(value), expires_at: None };
     let rows = vec![
@@ -73,6 +74,7 @@ async fn records_replace_the_former_ones_and_are_read_with_the_rows_of_0_4() {
     let ledger = Ledger(&app);
     ledger.write(&setup_of(&["db", "removed", "scoped"])).await.unwrap();
     ledger.write(&setup_of(&["db"])).await.unwrap();
+
     let remembered = ledger.read().await.unwrap();
     assert_eq!(Vec::from_iter(remembered.setup.records.keys()), ["db", "scoped"]);
     assert_eq!(remembered.setup.actor_store.as_deref(), Some("db"));

@@ -58,6 +58,7 @@ async fn work_is_passed_on_or_the_plan_says_where_it_stays() {
             let Some(step) = step.filter(|it| it.rule != Rule::Withdrawn) else { continue };
             let is_attended = case.facts.is_running || backlog.work == Work::Attended;
             assert_eq!(step.rule.verdict() == Verdict::Refuse, !is_attended, "seed {seed}");
+
             if backlog.queue.content.is_ordered() {
                 let new_pod = Occasion::NewPod { is_confirmed: false };
                 for occasion in [Occasion::Reload, Occasion::RunningPod, new_pod] {

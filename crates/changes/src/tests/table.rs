@@ -257,6 +257,7 @@ fn each_process_waits_as_the_manual_says() {
         (Rule::ActorsLoseStore, Occasion::RunningPod),
         (Rule::DefaultTakesOver, new_pod),
     ];
+
     let rows = table("| verdict |");
     for rule in rules_of_rows() {
         let row = rows.iter().find(|row| row[0] == rule.verdict().to_string()).unwrap();

@@ -138,6 +138,7 @@ impl LogForwarder {
                 _ => LogStream::Stdout.write_all(shown.as_bytes()),
             });
         }
+
         if let Some(file) = &self.file {
             let mut file = file.lock();
             drop(writeln!(file, "{text}"));

@@ -51,6 +51,7 @@ mod tests {
         while !platform::zombie_children().contains(&orphan) {
             tokio::task::yield_now().await;
         }
+
         let gone = async {
             while platform::zombie_children().contains(&orphan) {
                 tokio::task::yield_now().await;

@@ -93,6 +93,7 @@ pub async fn wait_for_port(wanted: &AppPort, world: &dyn World) -> u16 {
             AppPort::Found { .. } => {}
         }
         world.sleep(until_next_poll(world.mono(), pause)).await;
+
         let longest = match wanted {
             // The app is expected to listen on a configured port, and connecting is cheap.
             AppPort::Known { .. } => PAUSE_MAX / 2,

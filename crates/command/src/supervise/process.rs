@@ -132,6 +132,7 @@ impl Process {
             );
         }
         check_program(program, command)?;
+
         let executable = outrigger_platform::own_program()
             .map_err(|error| Failure::internal("cannot find our own program").why(error))?;
         let mut start = std::process::Command::new(executable);
@@ -149,6 +150,7 @@ impl Process {
         for name in withheld {
             start.env_remove(name);
         }
+
         let not_started = |error: std::io::Error| {
             Failure::new("OUTR-0017", Exit::Failed, format!("{program} could not be started"))
                 .why(error)
@@ -223,6 +225,7 @@ fn check_program(program: &str, command: &Command) -> Result<(), Failure> {
     if exists {
         return Ok(());
     }
+
     Err(Failure::new(
         "OUTR-0017",
         Exit::NotFound,

@@ -16,6 +16,7 @@ pub fn exec(arguments: &[OsString]) -> u8 {
     if outrigger_platform::prepare_child().is_err() {
         return 126;
     }
+
     // The parent may have died before the line above: then the signal would never be sent.
     let expected = parent.to_str().and_then(|text| text.parse::<i32>().ok());
     if expected != Some(nix::unistd::getppid().as_raw()) {

@@ -30,6 +30,7 @@ fn failure(case: &Value) -> Option<String> {
     let variables = &case["variables"];
     let names = variables.as_object().into_iter().flat_map(Map::keys);
     let names: Vec<&'static str> = names.map(|name| &*name.clone().leak()).collect();
+
     // The `cel` crate returns a type as its name.
     let expected = case.get("value").map(|value| value.get("type").unwrap_or(value));
     let condition = match Condition::compile_over(case["expr"].as_str().unwrap(), &names) {

@@ -81,6 +81,7 @@ fn bad_rules_say_what_is_wrong() {
     assert_eq!(compile(&long).unwrap_err(), ConditionError::TooLong { bytes });
     let error = compile("evnt.type == 'x'").unwrap_err().to_string();
     assert_eq!(error, "the rule `evnt.type == 'x'` uses `evnt`; the only variable is `event`");
+
     for (call, name) in [
         ("nothing(event.type)", "nothing"),
         ("math.pow(2, 3)", "math.pow"),
@@ -92,6 +93,7 @@ fn bad_rules_say_what_is_wrong() {
             format!("the rule `{call}` calls `{name}`, and there is no such function")
         );
     }
+
     for bad in [
         "event.type ==",
         "event.type = 'x'",
@@ -133,6 +135,7 @@ fn the_longest_rules_do_not_exhaust_the_stack() {
         longest("[1].all(x,", ""),
         "[1].all(x,".repeat(80) + "true" + &")".repeat(80),
     ];
+
     for shape in shapes {
         let start = shape.chars().take(12).collect::<String>();
         let body = move || {
@@ -330,6 +333,7 @@ fn rules() -> impl Strategy<Value = String> {
         1 => field().prop_map(str::to_owned),
         1 => select(has.map(|field| format!("has({field})")).to_vec()),
     ];
+
     leaf.prop_recursive(3, 8, 2, |inner| {
         prop_oneof![
             (inner.clone(), inner.clone()).prop_map(|(a, b)| format!("({a}) && ({b})")),
@@ -353,6 +357,7 @@ fn documents() -> impl Strategy<Value = Value> {
             json!(u64::MAX),
         ])
     };
+
     let any = || {
         prop_oneof![
             text(),

@@ -57,6 +57,7 @@ pub(crate) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     for (name, from, function) in CONVERSIONS {
         env.add_overload(name, from.name(), vec![from.to_owned()], function)?;
     }
+
     for (name, function) in TIMESTAMP_ACCESSORS {
         env.add_member_overload(name, "in_utc", TIMESTAMP_TYPE, vec![], function)?;
         env.add_member_overload(name, "in_zone", TIMESTAMP_TYPE, vec![STRING_TYPE], function)?;
@@ -100,6 +101,7 @@ fn local(args: &[CowVal<'_, '_>]) -> Result<DateTime, ExecutionError> {
         return Ok(time.0);
     };
     budget::pay(UNITS_PER_ZONE)?;
+
     let offset = match text::offset(zone) {
         Some(offset) => offset,
         None => {

@@ -55,6 +55,7 @@ impl FromStr for Duration {
         if rest == "0" {
             return Ok(Self(0));
         }
+
         let in_number = |character: char| character.is_ascii_digit() || character == '.';
         let mut total: i128 = 0;
         loop {
@@ -82,10 +83,12 @@ fn nanos(number: &str, unit: &str) -> Option<i128> {
         "ns" => SignedDuration::from_nanos(1),
         _ => return None,
     };
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if fraction.contains('.') {
         return None;
     }
+
     let fraction = fraction.get(..FRACTION_DIGITS_MAX).unwrap_or(fraction);
     let digits: i128 = [whole, fraction].concat().parse().ok()?;
     let scale = 10_i128.pow(u32::try_from(fraction.len()).ok()?);
@@ -115,6 +118,7 @@ pub(crate) fn as_strings<'v>(value: &(dyn Val + 'v)) -> Box<dyn Val + 'v> {
     if let Some(duration) = value.downcast_ref::<Duration>() {
         return Box::new(CelString::from(duration.to_string()));
     }
+
     match value.as_builtin() {
         BuiltinRef::List(list) => {
             let items = list.iter().map(|item| as_strings(&**item));

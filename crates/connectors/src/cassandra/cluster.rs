@@ -108,6 +108,7 @@ impl Cluster {
             }
             _ => Err(settings.malformed(name, "a name of letters, digits and _")),
         };
+
         let keyspace = identifier("keyspace", "dapr")?;
         let table = identifier("table", "items")?;
         let hedge =
@@ -127,6 +128,7 @@ impl Cluster {
         if let Some((user, password)) = settings.text("username").zip(settings.text("password")) {
             builder = builder.user(user, password);
         }
+
         if let Some(name) = settings.text("localDatacenter") {
             builder = builder.prefer_datacenter(name.to_owned());
         }
@@ -135,6 +137,7 @@ impl Cluster {
                 .map_err(|why| settings.unusable("enableHostVerification", &why.to_string()))?;
             builder = builder.tls_context(Some(tls));
         }
+
         let level = settings.text("consistency").map_or(Some(Level::All), level);
         Ok(Self {
             world: Arc::clone(&context.world),
@@ -165,6 +168,7 @@ impl Cluster {
         {
             return Err(fault.clone());
         }
+
         let deadline = Deadline::after(&*self.world, OPEN_TIMEOUT);
         let fault = match within(&*self.world, deadline, Box::pin(self.connect())).await {
             Ok(Ok(open)) => return Ok(self.open.get_or_init(|| open)),
@@ -180,6 +184,7 @@ impl Cluster {
         let session = self.builder.build().await?;
         let table = format!("{keyspace}.{}", self.table);
         let select = format!("SELECT key, value, TTL(value) FROM {table}");
+
         // A user who may not create anything can use a table that exists.
         if session.prepare(&*select).await.is_err() {
             let replication =
@@ -191,6 +196,7 @@ impl Cluster {
             let create = format!(
                 "CREATE TABLE IF NOT EXISTS {table} (key text, value blob, PRIMARY KEY (key))"
             );
+
             // Two nodes that create a table at once give it different ids, and one of the two is dropped with its rows.
             let id = uuid::Uuid::from_slice(&digest(&SHA256, table.as_bytes()).as_ref()[..16])?;
             let made = match session.query_unpaged(format!("{create} WITH ID = {id}"), ()).await {
@@ -204,6 +210,7 @@ impl Cluster {
                 return Err(created.err().unwrap_or(error).into());
             }
         }
+
         let insert = format!("INSERT INTO {table} (key, value) VALUES (?, ?)");
         Ok(Open {
             get: prepare(&session, format!("{select} WHERE key = ?")).await?,

@@ -123,6 +123,7 @@ impl CassandraStore {
             statement.set_timestamp(Some(self.cluster.timestamp()));
             statement
         };
+
         let written = match change {
             Change::Delete(Delete { key, .. }) => {
                 open.session.execute_unpaged(&writing(&open.delete), (key,)).await
@@ -161,6 +162,7 @@ impl CassandraStore {
         for change in changes {
             by_key.insert(change.key(), (change, self.check(change)?));
         }
+
         let last: Vec<_> = by_key.into_values().collect();
         self.cluster.open().await?;
         let mut writes = stream::iter(0..last.len())
@@ -193,6 +195,7 @@ impl ExternalStore for CassandraStore {
             if let [key] = keys {
                 return Ok(vec![self.get(key).await?]);
             }
+
             let mut reads =
                 stream::iter(0..keys.len()).map(|at| self.get(&keys[at])).buffered(AT_ONCE);
             let mut items = Vec::new();
@@ -232,6 +235,7 @@ impl ExternalStore for CassandraStore {
                 });
             statement
                 .set_page_size(i32::try_from(limit.min(rows).clamp(1, PAGE_ROWS_MAX)).unwrap_or(1));
+
             let after = after.map_or_else(PagingState::start, PagingState::new_from_raw_bytes);
             let result = open.session.execute_single_page(&statement, (), after).await;
             let (result, next) = result.map_err(|error| self.cluster.unread(&error))?;

@@ -27,6 +27,7 @@ pub fn open(
     if settings.text(STORE).is_none() && threshold.is_none() {
         return Ok(None);
     }
+
     let location = settings.required(STORE)?;
     let store: Arc<dyn BlobStore> = if location.contains("://") {
         Arc::new(s3::Bucket::open(location, settings, context)?)

@@ -69,6 +69,7 @@ impl Assignment {
         if self.is_outdated() {
             return;
         }
+
         let _committing = self.committing.lock();
         let uncommitted = self.inbox.state().offsets.uncommitted();
         let offsets = uncommitted.iter().map(|(partition, offset, _)| (*partition, *offset));
@@ -119,6 +120,7 @@ impl Assignment {
         if !self.inbox.state().is_over() {
             self.check_topic(consumer);
         }
+
         let Some(origin) = self.origin.get() else { return };
         // The check may have ended the member.
         if self.inbox.state().is_over() {
@@ -127,6 +129,7 @@ impl Assignment {
         if let Err(code) = self.position(consumer, origin, assigned) {
             return self.fail(code);
         }
+
         self.is_new.store(true, Ordering::Relaxed);
         self.inbox.update(|state| {
             numbers(assigned).into_iter().for_each(|partition| state.backlog.assign(partition));
@@ -160,6 +163,7 @@ impl Assignment {
                 element.set_offset(Offset::Offset(0)).map_err(|_| Code::State)?;
             }
         }
+
         match start::commit_missing(consumer, topic, origin, count, &committed, &ends) {
             Err(code) if !ends.is_empty() => return Err(code),
             // Without an offset the client begins at the beginning, which is right for these.
@@ -177,6 +181,7 @@ impl Assignment {
                 state.offsets.close(*partition);
             }
         });
+
         // Partitions that are lost have another owner already.
         if !consumer.assignment_lost() {
             if !self.wait_for_app(|state| state.offsets.is_draining()) {
@@ -187,6 +192,7 @@ impl Assignment {
             }
             self.commit(consumer);
         }
+
         let _committing = self.committing.lock();
         self.inbox.update(|state| {
             partitions.iter().for_each(|partition| state.offsets.revoke(*partition))

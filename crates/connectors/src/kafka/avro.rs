@@ -149,6 +149,7 @@ impl Codec {
         if self.has_decimals && self.form.decimals != Decimals::Bytes {
             effort.rounded_in_parsing = rounded_numbers(document);
         }
+
         let place = Place { holder: &self.root, form: self.form, depth: 1 };
         let value = self.avro(&self.schema, &json, place, &mut effort)?;
         // Confluent's serializers write a value that is nothing but bytes without its length.
@@ -220,6 +221,7 @@ impl Codec {
             let is_fixed = !matches!(schema, Schema::Bytes);
             return Ok(if is_fixed { Avro::Fixed(bytes.len(), bytes) } else { Avro::Bytes(bytes) });
         }
+
         let mut inner = |holder: &Attributes, schema: &Schema, json: &Json, form: JsonForm| {
             let value =
                 self.avro(schema, json, Place { holder, form, depth: depth + 1 }, effort)?;
@@ -243,6 +245,7 @@ impl Codec {
                 {
                     return Err(AvroError::UnknownField(format!("{key:.100}")));
                 }
+
                 let fields = record.fields.iter().map(|field| {
                     let holder = &field.custom_attributes;
                     let value = match (members.get(&field.name), holder.get(DEFAULT)) {
@@ -252,6 +255,7 @@ impl Codec {
                         }
                         (None, None) => Err(AvroError::Missing),
                     };
+
                     let value = value.map_err(|error| AvroError::InField {
                         field: field.name.clone(),
                         error: Box::new(error),
@@ -293,6 +297,7 @@ impl Codec {
         }
         let before = effort.rounded;
         let mut best = None::<(usize, Avro)>;
+
         // Why a decimal or an optional value does not fit says more than a list of the branches.
         let is_optional = union.is_nullable() && union.variants().len() == 2;
         let mut refusal = None;
@@ -316,6 +321,7 @@ impl Codec {
                 _ => {}
             }
         }
+
         effort.rounded = before + best.as_ref().map_or(0, |(rounded, _)| *rounded);
         match (best, refusal) {
             (None, Some(why)) => Err(why),

@@ -75,6 +75,7 @@ impl DecimalType {
         if self.scale > DIGITS_MAX {
             return Err(DecimalError::Scale(DIGITS_MAX));
         }
+
         let scaled = amount.with_scale(self.scale.into());
         if scaled != amount {
             return Err(DecimalError::Scale(self.scale));
@@ -82,6 +83,7 @@ impl DecimalType {
         if scaled.digits() > self.precision.min(DIGITS_MAX).into() {
             return Err(DecimalError::TooLarge);
         }
+
         let (unscaled, _) = scaled.into_bigint_and_exponent();
         let bytes = unscaled.to_signed_bytes_be();
         let padding = self.size.map_or(Some(0), |size| size.checked_sub(bytes.len()));
@@ -114,6 +116,7 @@ pub(super) fn rounded_numbers(document: &[u8]) -> Vec<u64> {
     static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r#"(?-u)"(?:[^"\\]|\\.)*"|-?[0-9][0-9.eE+-]*"#).expect("the pattern is valid")
     });
+
     let rounded = |token: &[u8]| {
         let literal = str::from_utf8(token).ok().filter(|text| !text.starts_with('"'))?;
         let number = literal.parse::<Number>().ok().filter(Number::is_f64)?;

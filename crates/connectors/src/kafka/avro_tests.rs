@@ -106,6 +106,7 @@ fn values_that_do_not_match_the_schema_are_rejected() {
     for datum in [&b"\x36"[..], b"\0\xfe\xff\xff\xff\x0f", &b"\0\0\0\0\x04".repeat(10_000)] {
         codec.decode(datum).unwrap_err();
     }
+
     // Every depth that can be encoded can be decoded.
     let nested =
         |depth| format!("{}null{}", r#"{"at": 1, "next": "#.repeat(depth), "}".repeat(depth));
@@ -133,6 +134,7 @@ fn the_digits_of_a_decimal_are_not_taken_for_its_bytes() {
         assert!(why.starts_with("a: a decimal is the bytes"), "{why}");
     }
     codec(json!("bytes")).encode(br#"{"a": "12.34"}"#).unwrap();
+
     let codec = codec(decimal);
     assert_eq!(codec.encode(br#"{"a": "\u0004\u00d2"}"#).unwrap(), b"\x04\x04\xd2");
     // What was read can be written again.
@@ -166,6 +168,7 @@ fn a_number_in_a_union_keeps_its_digits() {
         let datum = codec.encode(number.as_bytes()).unwrap();
         assert_eq!(codec.decode(&datum).unwrap(), number.as_bytes());
     }
+
     let record = |name, kind| json!({"type": "record", "name": name, "fields": [{"name": "n", "type": kind}]});
     let nested =
         json!([record("A", "float"), record("B", "double"), {"type": "map", "values": "long"}]);
@@ -221,6 +224,7 @@ fn an_amount_is_never_rounded_or_guessed() {
         let refusal = codec.encode(sent.as_bytes()).unwrap_err().to_string();
         assert!(refusal.contains(why), "{sent}: {refusal}");
     }
+
     let either = json!(["string", money()]);
     let codec = amounts(&either, Decimals::Number);
     assert!(codec.encode(br#""12""#).unwrap_err().to_string().contains("useAvroJSON"));
@@ -242,6 +246,7 @@ fn amounts_are_found_in_every_place_and_defaults_stay_bytes() {
         {"name": "d", "type": money(), "default": "1"},
         {"name": "e", "type": "bytes"},
     ]});
+
     let codec = amounts(&schema, Decimals::Number);
     let datum = codec.encode(br#"{"a": "12", "b": [-1], "c": {"k": 0.01}, "e": "12"}"#).unwrap();
     assert_eq!(datum, b"\0\x0c\x02\xff\xff\0\x02\x02k\x02\x01\0\x021\x0412");

@@ -140,6 +140,7 @@ impl Backlog {
                 self.turn = partition + 1;
                 let weight = (record.weight * growth).max(TAKEN_WEIGHT_MIN);
                 total += weight;
+
                 let epoch = offsets.track(*partition, record.offset, weight);
                 taken.push((record, epoch));
                 if queue.records.is_empty() {
@@ -192,6 +193,7 @@ mod tests {
                 fill(&mut backlog, stuck, weight);
             }
             assert!(held < 10_000 && held * weight < TOTAL_MAX);
+
             let last = count - 1;
             let mut handled = 0;
             for _ in 0..3 {

@@ -143,6 +143,7 @@ impl Topics {
             if std::mem::take(&mut is_first) {
                 self.tried.fetch_add(1, Ordering::Release);
             }
+
             let why = match opened {
                 Ok(reader) => self.deliver(&reader, handler).await.map(|error| error.to_string()),
                 Err(fault) => Some(fault.to_string()),
@@ -263,6 +264,7 @@ impl Topics {
             tracing::warn!(component, id = message.id, why, "a message is skipped");
             return true;
         }
+
         let stall = format!(
             "the record {} holds up its partition: {why}; register its schema, or move the group past it",
             message.id

@@ -45,6 +45,7 @@ impl KafkaBroker {
         for message in messages {
             records.push(record::outgoing(&self.cluster, topic, message, versions).await?);
         }
+
         let sending = async {
             match versions {
                 Versions::Latest => self.cluster.send(topic, &records).await,

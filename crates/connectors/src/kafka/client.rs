@@ -69,6 +69,7 @@ impl Link {
             );
             return;
         }
+
         if facility == "REQTMOUT" && line.contains("FetchRequest") {
             tracing::warn!(
                 component,
@@ -76,6 +77,7 @@ impl Link {
                 "a fetch from Kafka did not end in time, and is repeated: the broker is away, or the link to it is too slow"
             );
         }
+
         tracing::debug!(component, facility, line, "librdkafka");
         if facility == "FAIL" {
             let now = self.world.mono();
@@ -116,6 +118,7 @@ pub(super) fn find_topic(
     if !(1..=249).contains(&topic.len()) || !topic.bytes().all(is_legal) {
         return Err(InvalidTopic);
     }
+
     let mut answer = None;
     loop {
         let failure = match client.fetch_metadata(Some(topic), due.remaining(world.mono())) {

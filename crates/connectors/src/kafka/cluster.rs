@@ -133,10 +133,12 @@ impl Cluster {
             outage = outcome.as_ref().err().cloned().filter(is_outage);
             queued.push(outcome);
         }
+
         let mut results = Vec::with_capacity(records.len());
         for (record, outcome) in records.iter().zip(queued) {
             results.push(async { producer.written(record, outcome?).await }.await);
         }
+
         for at in to_send_alone(records, &results) {
             let queued = producer.enqueue(topic, &records[at], timeout).await;
             results[at] = async { producer.written(&records[at], queued?).await }.await;
@@ -180,6 +182,7 @@ fn to_send_alone(records: &[Record], results: &[Result<(), KafkaFault>]) -> Vec<
     if records.len() < 2 || results.iter().all(Result::is_ok) {
         return Vec::new();
     }
+
     let mut places = Vec::new();
     let mut passed = BTreeSet::new();
     for (at, (record, result)) in records.iter().zip(results).enumerate().rev() {
@@ -201,6 +204,7 @@ fn the_records_of_a_refused_batch_are_sent_alone_unless_their_key_has_gone_on() 
     use rdkafka::error::RDKafkaErrorCode::{
         InvalidDifferentRecord, MessageSizeTooLarge, QueueFull,
     };
+
     let record = |key: &str| Record {
         value: None,
         key: Some(key.as_bytes().into()),

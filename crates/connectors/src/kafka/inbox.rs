@@ -118,6 +118,7 @@ impl Inbox {
         if state.is_over() {
             return Err(state.fault.clone().unwrap_or_else(KafkaFault::ended));
         }
+
         let taken = state.backlog.take(max, growth, &mut state.offsets);
         if state
             .awaited

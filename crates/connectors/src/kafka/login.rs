@@ -30,9 +30,11 @@ impl Login {
             None if settings.text("clientCert").is_some() => "mtls".to_owned(),
             None => "none".to_owned(),
         };
+
         let disable_tls = settings.switch("disableTls")?.unwrap_or_default();
         let mut login = Self::default();
         let has_sasl = !matches!(kind.as_str(), "certificate" | "mtls");
+
         match kind.as_str() {
             "none" => return Ok(login),
             "password" => login.password(settings)?,
@@ -49,6 +51,7 @@ impl Login {
                 return Err(settings.malformed("authType", wanted));
             }
         }
+
         if login.tokens.is_some() {
             login.set("sasl.mechanism", "OAUTHBEARER");
         }
@@ -97,6 +100,7 @@ impl Login {
             Some(trusted) => self.set("ssl.ca.pem", trusted),
             None => self.trusts_system = true,
         }
+
         // The key never appears in a message.
         match ["clientCert", "clientKey"].map(|name| settings.text(name).map(canonical_pem)) {
             [None, None] => {}

@@ -76,6 +76,7 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
     {
         return fail(fault);
     }
+
     let link = Link::new(&cluster.options, &cluster.context);
     let assignment = Assignment::new(link, topic, Arc::clone(inbox));
     let consumer: BaseConsumer<_> =
@@ -97,6 +98,7 @@ pub(super) fn run(cluster: &Cluster, topic: String, group: String, inbox: &Arc<I
         if let Err(error) = started {
             return fail(KafkaFault::no_thread(&error));
         }
+
         match member.subscribe(history.has_begun) {
             Ok(()) => member.read(),
             Err(code) => member.assignment.fail(member.reason(code)),
@@ -190,6 +192,7 @@ impl Member<'_> {
                 has_begun = true;
                 self.remember(|history| history.has_begun = true);
             }
+
             if is_over {
                 break;
             }
@@ -199,10 +202,12 @@ impl Member<'_> {
             if self.assignment.is_new.swap(false, Ordering::Relaxed) {
                 self.follow_partitions();
             }
+
             // What a pause discards is fetched twice, so a quick reader is waited for. A slow one would hold up all partitions.
             if waits_again_at <= world.mono() && !inbox.wait_for_room() {
                 waits_again_at = world.mono().plus(NO_WAITING_FOR);
             }
+
             let mut state = inbox.state();
             let full = state.backlog.pause();
             let roomy = state.backlog.resume();
@@ -226,6 +231,7 @@ impl Member<'_> {
                 None => {}
             }
         }
+
         let fault = inbox.state().fault.clone().filter(|fault| fault.code != RECREATED);
         let failure = fault.map(|fault| (world.mono(), fault));
         self.remember(|history| history.failure = failure);
@@ -276,6 +282,7 @@ impl Member<'_> {
                 None => break,
             }
         }
+
         if !records.is_empty() {
             let state = inbox.state();
             let starts_over = records.iter().any(|record| state.backlog.starts_over(record));
@@ -319,6 +326,7 @@ impl Member<'_> {
             self.assignment
                 .wait_for_app(|state| !state.backlog.is_empty() || state.offsets.has_in_flight());
         }
+
         if LASTING.contains(&code) || matches!(error, KafkaError::MessageConsumptionFatal(_)) {
             self.assignment.fail(code);
         } else if code == Code::UnknownTopicOrPartition {

@@ -42,6 +42,7 @@ impl Msk {
             let wanted = "to be left out: this build signs in with accessKey and secretKey, or with the credentials of its process";
             return Err(settings.malformed("assumeRoleArn", wanted));
         }
+
         let region = match either("region", "awsRegion") {
             Some(region) => region,
             None => settings.required("region")?.to_owned(),
@@ -82,6 +83,7 @@ fn signed_url(signer: &Signer, session_token: Option<&str>, time: &str) -> Strin
     let host = format!("kafka.{}.amazonaws.com", signer.region);
     let credential = escaped(&format!("{}/{}", signer.access_key, signer.scope(SERVICE, time)));
     let session = session_token.map(|token| format!("&X-Amz-Security-Token={}", escaped(token)));
+
     // Sorted by name.
     let query = format!(
         "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}\
@@ -116,6 +118,7 @@ mod tests {
                 .map_err(Arc::new);
             Msk { credentials, region: "eu-west-1".to_owned() }
         };
+
         let session = [
             ("AWS_ACCESS_KEY_ID", "role"),
             ("AWS_SECRET_ACCESS_KEY", "secret"),

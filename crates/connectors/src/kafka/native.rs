@@ -25,6 +25,7 @@ pub(super) fn set_token(client: &Client<impl ClientContext>, token: &Token) -> b
     let texts = std::iter::once(&token.value).chain(pairs).map(|text| CString::new(text.as_str()));
     let Ok(texts) = texts.collect::<Result<Vec<_>, _>>() else { return false };
     let mut extensions: Vec<*const c_char> = texts[1..].iter().map(|text| text.as_ptr()).collect();
+
     // Not shown to anybody: it would repeat the token.
     let mut error: [c_char; 64] = [0; 64];
     // SAFETY: the client is alive; the strings end in a zero, outlive the call and are copied by it; both arrays have the
@@ -81,6 +82,7 @@ fn ask<T>(
             error.len(),
         );
         c::rd_kafka_AdminOptions_set_broker(options, broker, error.as_mut_ptr(), error.len());
+
         let queue = c::rd_kafka_queue_new(client.native_ptr());
         send(options, queue);
         let event = c::rd_kafka_queue_poll(queue, timeout.saturating_mul(2));
@@ -112,6 +114,7 @@ pub(super) fn topic_setting(
         c::rd_kafka_DescribeConfigs(client.native_ptr(), &raw mut resource, 1, options, queue);
         c::rd_kafka_ConfigResource_destroy(resource);
     };
+
     // SAFETY: the event answers that request, and owns all that these calls return. Each array has `count` elements. Names and
     // values end in a zero; a value may be null.
     let read = |event| unsafe {
@@ -122,6 +125,7 @@ pub(super) fn topic_setting(
             return Err(RDKafkaErrorCode::UnknownTopicOrPartition);
         }
         result(c::rd_kafka_ConfigResource_error(*resources))?;
+
         let entries = c::rd_kafka_ConfigResource_configs(*resources, &raw mut count);
         let setting_entry = (0..count)
             .map(|index| *entries.add(index))
@@ -204,10 +208,12 @@ pub(super) fn each_header(
     if result(unsafe { c::rd_kafka_message_headers(message.ptr(), &raw mut headers) }).is_err() {
         return;
     }
+
     for index in 0.. {
         let mut name = ptr::null();
         let mut value = ptr::null();
         let mut size = 0;
+
         // SAFETY: the message owns `headers` and all that they point to. On success `name` ends in a zero, and `value` is
         // null or has `size` bytes.
         let (name, value) = unsafe {

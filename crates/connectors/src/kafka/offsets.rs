@@ -102,6 +102,7 @@ impl OffsetTracker {
             // The topic was recreated, or its log was truncated: none of the unacknowledged messages is in it any more.
             *state = begin();
         }
+
         while let Some(truncated) = state.in_flight.pop_back_if(|entry| entry.offset >= offset) {
             state.begun -= usize::from(truncated.stage == Stage::Begun);
             state.weight -= truncated.weight;
@@ -277,6 +278,7 @@ mod tests {
         tracker.settle(0, 0, 1);
         assert!(!tracker.is_draining());
         assert_eq!(tracker.uncommitted(), [(0, 1, 1)]);
+
         // The partition comes back: only what is fetched again counts.
         tracker.revoke(0);
         let epoch = tracker.track(0, 1, 1);

@@ -167,6 +167,7 @@ impl Producer {
         if let Some(lookup) = topics.get(topic) {
             return Ok(lookup.clone());
         }
+
         let this = Arc::clone(self);
         let name = topic.to_owned();
         let lookup = on_thread("kafka lookup", move || {

@@ -43,6 +43,7 @@ pub(super) async fn open(
             Ok(())
         }
     });
+
     let left = running.map_err(|fault| cluster.locate(fault))?.map(drop).boxed().shared();
     let reader = KafkaReader {
         cluster: Arc::clone(cluster),
@@ -52,6 +53,7 @@ pub(super) async fn open(
         left,
         _membership: Membership::join(&cluster.context, source, requested_group),
     };
+
     loop {
         reader.inbox.take(0, 1).map_err(|fault| cluster.locate(fault))?;
         if reader.inbox.state().is_ready {
@@ -100,6 +102,7 @@ impl Reader for KafkaReader {
                 }
                 self.inbox.changed.notified().await;
             };
+
             let messages = records.into_iter().map(|(record, epoch)| {
                 let receipt = receipt(&record, epoch);
                 record::incoming(&self.topic, record, receipt, &self.cluster.options)

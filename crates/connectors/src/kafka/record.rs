@@ -107,6 +107,7 @@ pub(super) async fn outgoing(
             ![SCHEMA_TYPE, PARTITION].iter().any(|reserved| name.eq_ignore_ascii_case(reserved))
         });
     }
+
     let original = Original::parse(metadata.remove(ORIGINAL).as_ref());
     let registry = cluster.registry(entry(&metadata, SCHEMA_TYPE));
     let value = match registry.map_err(|error| PublishError::Invalid(error.to_string()))? {
@@ -136,6 +137,7 @@ fn new(
     if size > options.message_bytes_max {
         return Err(RecordError::TooLarge { size, max: options.message_bytes_max });
     }
+
     let partition = entry(&metadata, PARTITION).map(|text| {
         let number = text.parse().ok().filter(|number| *number >= 0);
         number.ok_or_else(|| RecordError::InvalidPartition(text.to_owned()))
@@ -168,6 +170,7 @@ fn metadata(
             && !options.excludes_header(name)
             && (key.is_none() || name != KEY)
     });
+
     let entries = headers.chain(key.map(|key| (KEY.into(), Some(key))));
     let mut metadata = BTreeMap::new();
     let mut inexact = BTreeSet::new();
@@ -185,6 +188,7 @@ fn metadata(
             inexact.insert(name);
         }
     }
+
     let is_text_null = record.value.as_deref() == Some(TOMBSTONE);
     if inexact.is_empty() && !is_text_null && named_key(&metadata).map(str::as_bytes) == key {
         return (metadata, None);
@@ -215,6 +219,7 @@ pub(super) fn incoming(
     let explicit = metadata.remove(EXPIRES).and_then(|at| at.parse().ok()).map(Wall);
     let lifetime = entry(&metadata, LIFETIME).and_then(|seconds| seconds.parse().ok());
     let lifetime = lifetime.filter(|seconds| *seconds > 0);
+
     // A dead letter and its redrive do not expire.
     let is_dead_letter = || metadata.keys().any(|name| name.starts_with(NOTES));
     let implied = match (lifetime, published_at) {
@@ -223,6 +228,7 @@ pub(super) fn incoming(
         }
         _ => None,
     };
+
     let expires_at = explicit.or(implied);
     Received {
         receipt,

@@ -188,6 +188,7 @@ impl Registry {
         if json.is_empty() || json == TOMBSTONE {
             return Ok(None);
         }
+
         if let Some(id) = original.and_then(|original| original.schema) {
             match self.by_id(id).await.map(|schema| schema.codec.encode(json)) {
                 Ok(Ok(datum)) => return Ok(Some(framed(id, &datum))),
@@ -195,6 +196,7 @@ impl Registry {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let subject = in_path(&format!("{topic}-value"));
         let path = |version: &str| format!("/subjects/{subject}/versions/{version}");
         if self.is_ours
@@ -203,6 +205,7 @@ impl Registry {
         {
             return Ok(Some(value));
         }
+
         let mut latest = self.schema(path("latest"), self.latest_ttl).await?;
         let mut datum = latest.codec.encode(json);
         let must_match = declared.is_none() && versions == Versions::Latest;
@@ -212,6 +215,7 @@ impl Registry {
             latest = self.schema(path("latest"), age_max).await.unwrap_or(latest);
             datum = latest.codec.encode(json);
         }
+
         let why = match datum {
             Ok(datum) => return Ok(Some(framed(latest.id, &datum))),
             Err(why) => why,
@@ -226,6 +230,7 @@ impl Registry {
                 return Ok(Some(value));
             }
         }
+
         Err(PublishError::Invalid(format!(
             "the message does not match the schema of {subject} (the payload with rawPayload, otherwise the whole CloudEvent): {why}"
         )))
@@ -264,6 +269,7 @@ impl Registry {
             }
             _ => Err(Damage::NoId),
         };
+
         match json {
             Ok(json) => {
                 let value = std::mem::replace(&mut message.data, json.into());
@@ -291,6 +297,7 @@ impl Registry {
         {
             return Ok(Arc::clone(schema));
         }
+
         let schema = match (self.load(&target).await, cached) {
             (Err(NoSchema::Unavailable(why)), Some((old, _))) if !self.latest_ttl.is_zero() => {
                 tracing::warn!(why, "the cached schema stays in use");
@@ -306,6 +313,7 @@ impl Registry {
         let SchemaResponse { id, version, schema, references, .. } = self.fetch(target).await?;
         let mut referenced = Vec::new();
         self.follow(references, &mut BTreeSet::new(), &mut referenced).await?;
+
         let codec = Codec::new(&schema, &referenced, self.form);
         let codec = codec.map_err(|why| {
             NoSchema::Unusable(self.message(&format!("has no Avro schema at {target}: {why}")))
@@ -337,6 +345,7 @@ impl Registry {
                         )),
                     ));
                 }
+
                 if seen.insert(target.clone()) {
                     let answer = self.fetch(&target).await?;
                     self.follow(answer.references, seen, schemas).await?;

@@ -73,6 +73,7 @@ impl Tokens {
                 )
             }),
         };
+
         let tls = tls.transpose().map_err(|why| settings.unusable("caCert", &why.to_string()))?;
         let service = JsonService::new(&origin, tls, &context.world);
         let service = Box::new(service.map_err(|_| malformed())?);

@@ -183,6 +183,7 @@ impl Access {
             (None, Some(path)) => read(&folder.join(path)).map(Some),
             (None, None) => Ok(None),
         };
+
         let roots = pem(cluster.certificate_authority, cluster.certificate_authority_data)?;
         let certificate = pem(user.client_certificate, user.client_certificate_data)?;
         let key = pem(user.client_key, user.client_key_data)?;
@@ -193,6 +194,7 @@ impl Access {
             let tls = ClientTls::from_pem(roots.as_deref(), certificate.as_deref(), key.as_deref());
             tls.and_then(|tls| peer.map_or(Ok(Arc::clone(&tls)), |peer| tls.with_server_name(peer)))
         };
+
         let tls = tls.map_err(|error| flawed(Flaw::Tls(error)))?;
         let token = match (user.token, user.token_file) {
             (Some(token), _) => BearerToken::Inline(token),

@@ -108,6 +108,7 @@ impl Table {
         if self.keys.is_empty() {
             return text + "These have only the keys of their block.\n\n";
         }
+
         text.push_str("| key | is | meaning or reason |\n|---|---|---|\n");
         for key in self.keys {
             let support = match key.support {

@@ -37,6 +37,7 @@ fn each_entry_is_used_or_named() {
     let silent =
         [("REDISHOST", "a"), ("actorStateStore", "true"), ("useOIDC", "false"), ("poolSize", "")];
     assert_eq!(redis(&silent), [""; 0]);
+
     for (entry, start, end) in [
         (&[("queryIndexes", "[]")], "warning: queryIndexes of the component c has no effect", ""),
         (&[("durability", "flush")], "warning: durability of the component c has no effect", ""),
@@ -51,6 +52,7 @@ fn each_entry_is_used_or_named() {
             "{lines:?}"
         );
     }
+
     let nats =
         |value| check("pubsub.jetstream", ServedBy::Connector, &[("ackPolicy", value)]).len();
     assert_eq!((nats("Explicit"), nats("none")), (0, 1));
@@ -82,6 +84,7 @@ fn every_type_with_a_connector_has_a_table() {
         );
     }
     assert_eq!(page(Some("OUTR-0004")), None);
+
     let first = page(Some("state.postgresql/v1")).unwrap();
     assert!(first.contains("version 1") && !first.contains("version 2"), "{first}");
     for key in TABLES.iter().copied().flatten().flat_map(|table| table.keys) {

@@ -71,6 +71,7 @@ impl KnownConsumer {
         if matches!(wanted, DeliverPolicy::All | DeliverPolicy::ByStartTime { .. }) {
             return Ok(wanted);
         }
+
         let info = stream.get_info().await.map_err(|error| NatsError::client(&error))?;
         let handled = self.handled.load(Ordering::Relaxed).min(info.state.last_sequence);
         Ok(if info.config.name != self.stream || info.created > self.created {
@@ -91,6 +92,7 @@ impl KnownConsumer {
         if names.iter().any(|name| *name == *self.stream) {
             return None;
         }
+
         let other = names.first()?;
         let stream = self.jetstream.get_stream_no_info(&self.stream).await.ok()?;
         let left = existing(&stream, &self.name).await.ok()?;
@@ -135,6 +137,7 @@ pub(super) async fn update(
     }
     let Info { name, config: old, .. } = current;
     let kept = |what: &str| tracing::warn!("the consumer {name} keeps its {what} {origin}");
+
     // Such a start stands in for `new` or `last` where the consumer was created late, or again.
     let stands_in = skips_backlog(wanted.deliver_policy)
         && matches!(
@@ -147,6 +150,7 @@ pub(super) async fn update(
     if wanted.memory_storage && !old.memory_storage {
         kept("memoryStorage, which cannot be changed");
     }
+
     let new = Config {
         ack_wait: named(&wanted.ack_wait, &old.ack_wait),
         max_ack_pending: named(&wanted.max_ack_pending, &old.max_ack_pending),
@@ -154,6 +158,7 @@ pub(super) async fn update(
         backoff: named(&wanted.backoff, &old.backoff),
         ..old.clone()
     };
+
     if new != *old
         && let Err(error) = stream.create_consumer(lifted(new, wanted.max_deliver)).await
     {
@@ -180,6 +185,7 @@ pub(super) async fn lift(
         // Dapr does not subscribe to a consumer whose settings differ from the component's.
         return Err(NatsError::PushConsumer);
     }
+
     let stream = connection.jetstream.get_stream_no_info(&current.stream_name).await;
     let stream = stream.map_err(|error| NatsError::client(&error))?;
     let is_own = |subject: &str| concerns_consumer(subject, &current.name);

@@ -96,6 +96,7 @@ pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
         }
         cause = next.source();
     }
+
     // The client prints the description of a status as an `Option`.
     if let Some((before, rest)) = text.split_once("Some(\"") {
         text = format!("{before}{}", rest.replacen("\")", "", 1));

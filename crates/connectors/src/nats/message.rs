@@ -43,6 +43,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
     let repeats = message.metadata.keys().any(|name| name.starts_with("dead-letter."));
     let may_have_id = !repeats && message.data.trim_ascii_start().starts_with(b"{");
     let envelope = may_have_id.then(|| Envelope::parse(&message.data).ok()).flatten();
+
     // The field `id` of other JSON names a thing, about which there may be many events.
     let event = envelope.filter(|event| event.has("specversion") && !event.id().is_empty());
     let mut headers = HeaderMap::new();
@@ -62,6 +63,7 @@ pub(super) fn headers(topic: &str, message: &NewMessage) -> HeaderMap {
             }
         }
     }
+
     if let Some(event) = event && !message.metadata.contains_key(REPEATS)
         && let id = format!("{} {topic} {}", event.id(), event.source())
         // The server trims the value of a header.
@@ -99,6 +101,7 @@ fn only_cloud_events_of_one_source_are_duplicates_by_their_id() {
     let metadata = [(REPEATS.to_owned(), "true".to_owned())].into();
     let again = headers("t", &NewMessage { data, metadata, ..NewMessage::default() });
     assert_eq!(again.get(async_nats::header::NATS_MESSAGE_ID), None);
+
     let id_of = |json: &'static str| {
         let message = NewMessage { data: json.into(), ..NewMessage::default() };
         headers("t", &message).get(async_nats::header::NATS_MESSAGE_ID).map(ToString::to_string)

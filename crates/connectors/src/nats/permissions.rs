@@ -88,6 +88,7 @@ impl Permissions {
         if self.is_inbox_denied() {
             return Err(Violation::Inbox);
         }
+
         let denied = async {
             loop {
                 match violations.recv().await {

@@ -60,6 +60,7 @@ impl Publisher {
         let mut jetstream = connection.jetstream.clone();
         let bytes: usize = messages.iter().map(|message| message.data.len()).sum();
         jetstream.set_timeout(REQUEST_TIMEOUT + Duration::from_secs((bytes / SLOW_LINK) as u64));
+
         let publishing = self.publish_batches(&jetstream, topic, messages);
         let published = connection.permissions.guard(|subject| subject == topic, publishing).await;
         published.unwrap_or_else(|violation| {
@@ -113,6 +114,7 @@ impl Publisher {
             if attempt > 0 {
                 self.server.world.sleep(ELECTION_PAUSE).await;
             }
+
             let mut acks = Vec::with_capacity(batch.len());
             for message in batch {
                 let sent = jetstream.send_publish(topic.to_owned(), outbound(topic, message)).await;
@@ -123,6 +125,7 @@ impl Publisher {
                     break;
                 }
             }
+
             let mut results = Vec::with_capacity(batch.len());
             let mut unanswered = 0;
             for ack in acks {
@@ -135,6 +138,7 @@ impl Publisher {
                     break;
                 }
             }
+
             if unanswered < batch.len() {
                 let last = results.last()?.clone();
                 results.resize(batch.len(), last);

@@ -68,12 +68,14 @@ impl JetStream {
         if !matches!(&*word("ackPolicy"), "" | "explicit" | "all" | "none") {
             return Err(settings.malformed("ackPolicy", "explicit, all or none"));
         }
+
         let parallel = match &*word("concurrency") {
             "" => None,
             "single" => Some(false),
             "parallel" => Some(true),
             _ => return Err(settings.malformed("concurrency", "single or parallel")),
         };
+
         let time = |name, text: &str| {
             let read = spellings::duration_or(text.trim(), Duration::from_nanos(1));
             read.map_err(|_| settings.malformed(name, "a time, such as 30s"))
@@ -99,10 +101,12 @@ impl JetStream {
             backoff: backoff?,
             ..consumer::Config::default()
         };
+
         // The server refuses more delays than there are redeliveries.
         if let Ok(deliveries @ 1..) = usize::try_from(consumer.max_deliver) {
             consumer.backoff.truncate(deliveries - 1);
         }
+
         let rate = number("rateLimit", 0)?.and_then(|rate| NonZeroU64::new(rate.unsigned_abs()));
         let group = settings.text("consumerID").unwrap_or(&context.app_id);
         Ok(Self {
@@ -174,6 +178,7 @@ impl JetStream {
                 error: Box::new(error),
             })
         };
+
         let unsuitable = |mismatch| NatsError::Unsuitable { consumer: which.clone(), mismatch };
         let mut current = find().await?;
         if current.is_none()
@@ -182,6 +187,7 @@ impl JetStream {
             // Another subscription may have been faster.
             current = Some(find().await?.ok_or(why)?);
         }
+
         match current {
             None => {}
             Some(current) if current.config.filter_subject.is_empty() => {
@@ -213,6 +219,7 @@ impl JetStream {
             }
             Some(current) => update(&handle, &current, &self.consumer, &self.server.origin).await?,
         }
+
         let consumer: Consumer<pull::Config> =
             handle.get_consumer(&name).await.map_err(|error| NatsError::client(&*error))?;
         let info = consumer.cached_info().clone();
@@ -265,6 +272,7 @@ impl JetStream {
         } else if let Some(&start_time) = self.wanted_since.lock().get(name) {
             config.deliver_policy = DeliverPolicy::ByStartTime { start_time };
         }
+
         let config = lifted(config, self.consumer.max_deliver);
         // Any other request would change a consumer that another subscription has just created, even its subject.
         handle.create_consumer_strict(config).await.map(drop).map_err(|error| match error.kind() {
@@ -340,6 +348,7 @@ impl ExternalBroker for JetStream {
             let connection = self.server.connection().await.map_err(failed)?;
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
+
             let name = self.name(topic, group);
             let permissions = connection.permissions.clone();
             let publishes_to = |subject: &str| {
@@ -352,11 +361,13 @@ impl ExternalBroker for JetStream {
             let source = source.unwrap_or_else(|violation| Err(violation.into()));
             let (source, info) = source.map_err(|error| failed(self.server.locate(error)))?;
             self.wanted_since.lock().remove(&name);
+
             let terms = self.terms(connection, &info).await;
             let server = Arc::clone(&self.server);
             let consumer = KnownConsumer::of(&info, connection, self.consumers.lock().get(&name));
             consumer.unsettled.trim(self.context.world.mono());
             self.consumers.lock().insert(name.clone(), consumer.clone());
+
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
             let system = addresses.chain([info.stream_name.clone()]).collect();

@@ -81,6 +81,7 @@ impl Source {
                         Err(error) => return Some(Err(NatsError::client(&error))),
                     },
                 };
+
                 let next = pending.next().await;
                 if next.is_none() {
                     *batch = None;
@@ -270,6 +271,7 @@ impl JetStreamReader {
             drop(self.server.world.spawn("NATS marker", Box::pin(acknowledging)));
             return Ok(None);
         }
+
         let info = message.info().map_err(|error| NatsError::client(&*error))?;
         self.pull_size.lock().record_message(self.server.world.mono());
         let published = info.published.unix_timestamp_nanos();
@@ -279,12 +281,14 @@ impl JetStreamReader {
         let (message, acker) = message.split();
         let is_last = redelivery.as_ref().is_some_and(|redelivery| redelivery.is_last);
         self.unsettled.add(receipt, acker, is_last, self.server.world.mono());
+
         let mut metadata = BTreeMap::from([("Topic".to_owned(), message.subject.to_string())]);
         let headers = message.headers.unwrap_or_default();
         for (name, values) in headers.iter() {
             metadata.extend(values.first().map(|value| (name.to_string(), value.to_string())));
         }
         metadata.remove(ORIGINAL);
+
         let expires = metadata.remove(EXPIRES).and_then(|at| at.parse().ok());
         Ok(Some(Received {
             receipt,
@@ -308,6 +312,7 @@ impl JetStreamReader {
         if !ahead.is_empty() {
             return Ok(ahead);
         }
+
         // The server's limit applies to a push consumer.
         let rate = if matches!(source, Source::Pull { .. }) { self.terms.rate } else { None };
         let world = &self.server.world;
@@ -316,6 +321,7 @@ impl JetStreamReader {
             world.sleep(allowed_at.since(world.mono())).await;
         }
         self.note_progress().await;
+
         let is_pushed = matches!(source, Source::Push(_));
         let batch_size = match source {
             Source::Pull { batch: None, .. } => max.min(self.pull_size.lock().next()),
@@ -328,12 +334,14 @@ impl JetStreamReader {
             next = self.permitted(source.next(batch_size)) => next?,
             () = world.sleep(PULL_EXPIRY), if is_pushed => None,
         };
+
         if first.is_none()
             && let Some(followed) = &self.followed
             && let Some(stream) = followed.moved_to().await
         {
             return Err(NatsError::Moved(stream));
         }
+
         let mut received = Vec::new();
         let mut next = first;
         while let Some(message) = next {
@@ -365,6 +373,7 @@ impl JetStreamReader {
             for ack in self.permitted(join_all(acks)).await? {
                 ack.map_err(|error| NatsError::client(&*error))?;
             }
+
             if !matches!(kind, AckKind::Progress) {
                 self.unsettled.remove(chunk);
             }
@@ -408,6 +417,7 @@ impl Reader for JetStreamReader {
                 receipts.extend(self.track(message).ok().flatten().map(|message| message.receipt));
             }
             receipts.sort_unstable_by_key(|receipt| receipt.number);
+
             let is_last = |receipt: &&Receipt| self.unsettled.is_last(**receipt);
             let lost: Vec<u64> =
                 receipts.iter().filter(is_last).map(|receipt| receipt.number).collect();
@@ -418,6 +428,7 @@ impl Reader for JetStreamReader {
                     "events were not handled, and the consumer's max_deliver allows no further delivery"
                 );
             }
+
             // Otherwise the server sends the messages here again. The client unsubscribes in the background, which has
             // happened after one round trip.
             *source = Source::Closed;

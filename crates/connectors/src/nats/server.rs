@@ -70,6 +70,7 @@ impl NatsServer {
                 (None, Some(_)) => Err(settings.unusable(two, &format!("{one} is missing"))),
             };
         crate::install_crypto_provider();
+
         let mut options = ConnectOptions::new();
         if let Some(first) = addresses.iter().find(|address| address.has_user_pass()) {
             // The parser keeps the escapes of a URL, and adds its own, as for `=`.
@@ -84,6 +85,7 @@ impl NatsServer {
                 None => options.token(part(first.username())),
             };
         }
+
         if let Some((jwt, seed)) = pair("jwt", "seedKey")? {
             let credentials = format!(
                 "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n-----BEGIN USER NKEY SEED-----\n{}\n------END \
@@ -99,6 +101,7 @@ impl NatsServer {
         }
         options = tls::configure(options, pair("tls_client_cert", "tls_client_key")?)
             .map_err(|why| settings.unusable("natsURL", &why.to_string()))?;
+
         let name = settings
             .text("name")
             .map_or_else(|| format!("outrigger - {}", context.app_id), str::to_owned);
@@ -145,6 +148,7 @@ impl NatsServer {
                 drop(connection.client.force_reconnect().await);
                 drop(within(&*self.world, until, disconnects.changed()).await);
             }
+
             while connection.client.connection_state() != State::Connected {
                 if until.expired(self.world.mono()) {
                     return Err(Box::pin(self.why_disconnected(connection)).await);
@@ -153,6 +157,7 @@ impl NatsServer {
             }
             return Ok(connection);
         }
+
         let mut last_failure = self.connecting.lock().await;
         if let Some(connection) = self.connection.get() {
             return Ok(connection);
@@ -162,6 +167,7 @@ impl NatsServer {
         {
             return Err(error.clone());
         }
+
         // Boxed: the future is large, and would be part of every publish.
         match Box::pin(self.connect()).await {
             Ok(connection) => Ok(self.connection.get_or_init(|| connection)),
@@ -187,6 +193,7 @@ impl NatsServer {
             *last_failure = Some((self.world.mono().plus(FAILURE_TTL), error.clone()));
             Some(error)
         };
+
         let due = Deadline::after(&*self.world, DIAGNOSIS_WAIT);
         let Ok(Some(error)) = within(&*self.world, due, attempt).await else {
             return self.locate(NatsError::Timeout { endpoints: self.endpoints() });
@@ -218,6 +225,7 @@ impl NatsServer {
             }
             async {}
         });
+
         let due = Deadline::after(&*self.world, CONNECT_WITHIN);
         let connected = within(&*self.world, due, options.connect(&self.addresses)).await;
         let client = match connected {
@@ -230,6 +238,7 @@ impl NatsServer {
             }
             Err(_) => return Err(NatsError::Timeout { endpoints: self.endpoints() }),
         };
+
         Ok(NatsConnection {
             jetstream: self.jetstream(client.clone()),
             client,
@@ -311,12 +320,15 @@ mod tests {
             connecting: Mutex::default(),
             logged: Mutex::default(),
         };
+
         let (connection, stream) =
             tokio::join!(server.connection(), log_in(&listener, b"PONG\r\n"));
         drop(stream);
+
         let refuse = async || drop(log_in(&listener, b"-ERR 'Authorization Violation'\r\n").await);
         refuse().await;
         assert_ne!(connection.unwrap().client.connection_state(), State::Connected);
+
         let error = tokio::select! {
             outcome = server.connection() => outcome.err().unwrap(),
             error = async { loop { refuse().await } } => error,

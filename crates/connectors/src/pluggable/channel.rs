@@ -57,6 +57,7 @@ impl Channel {
             }
         };
         drop(world.spawn("pluggable component", Box::pin(drive)));
+
         // A name that is no valid header value is sent empty.
         let headers = headers.iter().map(|&(name, value)| {
             let value = HeaderValue::from_str(value).unwrap_or(HeaderValue::from_static(""));

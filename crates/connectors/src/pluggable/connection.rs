@@ -230,6 +230,7 @@ impl Link {
         if let Some(link) = groups.get(group).and_then(Weak::upgrade) {
             return link;
         }
+
         let mut target = self.target.clone();
         // For Event Hubs, this entry would override the group.
         target.settings.retain(|name, _| !name.eq_ignore_ascii_case("consumerGroup"));
@@ -290,6 +291,7 @@ impl Link {
         if let Some((_, why)) = state.failed.as_ref().filter(|(at, _)| *at >= called_at) {
             return Err(why.clone());
         }
+
         let connected = Box::pin(self.connect()).await;
         let connected = connected.map_err(|fault| LinkError::new(&self.target.peer, fault));
         state.channel = connected.as_ref().ok().cloned();
@@ -341,6 +343,7 @@ impl Link {
         {
             return Err(PeerFault::SessionTaken(holder));
         }
+
         let mut headers = vec![(INSTANCE, self.instance.as_str())];
         let socket = match &self.target.peer {
             Peer::Socket(socket) => socket.clone(),
@@ -349,6 +352,7 @@ impl Link {
                 process.socket().await.map_err(PeerFault::Companion)?
             }
         };
+
         let connecting = async {
             let channel = Channel::open(&socket, &headers, &self.world).await?;
             let abilities = self.initialise(&channel).await?;
@@ -368,11 +372,13 @@ impl Link {
         if let Some(type_name) = self.companion_type() {
             companion::remove_handlers_max(type_name, &mut properties);
         }
+
         // `Init` and `Features` have the same messages in all services.
         for &service in &self.target.services {
             if service == TRANSACTIONS {
                 continue;
             }
+
             let metadata = MetadataRequest { properties: properties.clone() };
             let settings = InitRequest { metadata: Some(metadata) };
             if let Err(status) = channel.unary::<_, InitResponse>(service, "Init", settings).await {
@@ -384,6 +390,7 @@ impl Link {
                 }
                 return Err(PeerFault::Init(Box::new(status)));
             }
+
             let method = match service {
                 INPUT => continue,
                 OUTPUT => "ListOperations",
@@ -397,6 +404,7 @@ impl Link {
                 }
             }
         }
+
         features.retain(|feature| match feature.as_str() {
             // Without the service, its changes would be applied one by one.
             "TRANSACTIONAL" => services.contains(&TRANSACTIONS),

@@ -27,6 +27,7 @@ pub(super) async fn delete(
             "only the groups of triggers can be deleted, which begin with {client_id}--; for a subscription or a pull, add the topic to the setting discardTopics"
         )));
     }
+
     let of_group = link.for_group(group);
     let request = Topic { name: topic.to_owned(), ..Topic::default() };
     let call = async |channel: Channel| channel.unary::<_, ()>("Groups", "Delete", request).await;
@@ -35,6 +36,7 @@ pub(super) async fn delete(
         link.release(group);
         return Ok(());
     };
+
     // The instance remembers what is deleted, and goes on discarding it while it is open.
     let unfinished = |error: DeleteGroupError| {
         link.keep_open(group);

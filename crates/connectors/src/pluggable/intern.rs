@@ -23,6 +23,7 @@ pub(super) fn intern(words: Vec<String>) -> &'static [&'static str] {
     if lists.len() >= LISTS_MAX {
         return &[];
     }
+
     let words: Vec<&'static str> = words.into_iter().map(|word| &*word.leak()).collect();
     let list: &'static [&'static str] = words.leak();
     lists.insert(list);

@@ -119,6 +119,7 @@ impl Sockets {
                 metadata.ctime().wrapping_mul(1_000_000_000).wrapping_add(metadata.ctime_nsec());
             metadata.file_type().is_socket().then_some((path, created.cast_unsigned()))
         };
+
         let sockets: Vec<_> = entries.filter_map(|entry| socket(entry.path())).collect();
         let fitting = |type_name: &str| {
             let (_, name) = type_name.split_once('.')?;
@@ -219,6 +220,7 @@ impl Sockets {
             Some("output") => services.retain(|service| *service != INPUT),
             _ => {}
         }
+
         let peer = Peer::Companion {
             process: self.companions.get(launch, &self.world),
             type_name: component.type_name.clone(),
@@ -249,6 +251,7 @@ impl Sockets {
             new.note_rivals(links.iter().filter_map(|(_, link)| link.upgrade()));
             Arc::new(new)
         });
+
         let weak = Arc::downgrade(&link);
         if !links.iter().any(|(user, listed)| user == app && listed.ptr_eq(&weak)) {
             links.push((app.clone(), weak));
@@ -290,6 +293,7 @@ async fn services_at(channel: Channel, path: &'static str) -> Result<Vec<String>
     };
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+
     let codec = ProstCodec::<ServerReflectionRequest, ServerReflectionResponse>::default();
     let path = PathAndQuery::from_static(path);
     let response = client.streaming(Request::new(stream::iter([request])), path, codec).await?;

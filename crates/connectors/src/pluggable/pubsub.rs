@@ -111,6 +111,7 @@ impl PluggableBroker {
             content_type: message.content_type,
             metadata: self.to_publish(message.metadata),
         };
+
         let request = pb::BulkPublishRequest {
             entries: messages.into_iter().enumerate().map(entry).collect(),
             pubsub_name: self.link.component().to_owned(),
@@ -185,6 +186,7 @@ impl ExternalBroker for PluggableBroker {
                     }
                 }
             }
+
             let mut results = Vec::with_capacity(count);
             for message in messages {
                 if let Err(failure) = self.publish_one(topic, message, due).await {
@@ -292,6 +294,7 @@ impl ExternalBroker for PluggableBroker {
             if reads_sessions && let Some(messages) = self.batch_messages {
                 requests.metadata_mut().insert(BATCH_HEADER, messages.into());
             }
+
             let pulling: Pulling = Box::pin(async move {
                 client(channel).pull_messages(requests).await.map(Response::into_inner)
             });
@@ -307,6 +310,7 @@ impl ExternalBroker for PluggableBroker {
                 }
                 Either::Right(((), pulling)) => Messages::Opening(pulling),
             };
+
             let reader: Arc<dyn Reader> = Arc::new(PluggableReader {
                 link,
                 reads_sessions,
@@ -377,6 +381,7 @@ impl PluggableReader {
         let number = unsettled.read;
         let ack = pb::PullMessagesRequest { ack_message_id: message.id, ..Default::default() };
         unsettled.acks.insert(number, ack);
+
         let session = service_bus::session_of(&message.metadata);
         let lane = if self.reads_sessions { session.map(lane_of) } else { None };
         Received {
@@ -413,6 +418,7 @@ impl Reader for PluggableReader {
                 never = self.link.watch_stall(report) => match never {},
             };
             self.stall.send_replace(Streak::default());
+
             let first = first.map_err(|status| ConnectorError::new(self.link.failed(status)))?;
             let first = first.ok_or_else(|| ConnectorError::new(StreamEnd::Messages))?;
             let mut received = vec![self.received(first)];

@@ -127,6 +127,7 @@ impl PluggableStore {
             }
             Err(failure) => return Err(get_error(&self.link, &failure)),
         };
+
         let mut entries = Vec::with_capacity(response.items.len());
         for entry in response.items {
             if !entry.error.is_empty() {
@@ -226,6 +227,7 @@ impl PluggableStore {
         if keys.len() < changes.len() {
             return self.apply_each(changes, due).await;
         }
+
         let mut sets = Vec::new();
         let mut deletes = Vec::new();
         for change in changes.iter().cloned() {
@@ -234,6 +236,7 @@ impl PluggableStore {
                 Change::Delete(delete) => deletes.push(delete_request(delete)),
             }
         }
+
         let result = if deletes.is_empty() {
             let request = pb::BulkSetRequest { items: sets, options: None };
             self.link
@@ -409,6 +412,7 @@ fn apply_error(
     if is_whole && let Some(status) = bad_request(link, failure) {
         return ApplyError::Status(status);
     }
+
     match failure {
         CallFailure::Refused(status) if is_about_etag(status) => match (status.code(), suspect) {
             (Code::InvalidArgument, Some((key, etag))) => ApplyError::EtagMalformed { key, etag },
@@ -463,6 +467,7 @@ fn item(
     if data.is_empty() && etag.is_empty() {
         return None;
     }
+
     let expires_at = metadata.get(EXPIRES_AT).and_then(|text| text.parse::<Timestamp>().ok());
     let expires_at = expires_at.and_then(|at| u64::try_from(at.as_millisecond()).ok()).map(Wall);
     Some(Item {
@@ -505,6 +510,7 @@ fn set_request(set: Set) -> pb::SetRequest {
     let mut metadata = set.metadata;
     let count = metadata.len();
     metadata.retain(|name, _| !name.eq_ignore_ascii_case(TTL));
+
     let ttl = match set.ttl {
         // Rounded up to whole seconds.
         Ttl::After(ttl) if !ttl.is_zero() => {

@@ -56,6 +56,7 @@ impl SqlBinding {
         let mut lease = self.0.lease(due).await.map_err(binding_error)?;
         let outcome = self.run_on(&mut lease, (sql, is_query), values).await;
         lease.is_suspect |= has_word(sql, &["prepare"]);
+
         // Behind a proxy that pools transactions, the reset would reach the session of another client.
         if !lease.is_suspect && self.0.prepares() {
             lease.is_suspect = lease.batch(RESET).await.is_err();
@@ -84,6 +85,7 @@ impl SqlBinding {
         // No other word opens a transaction.
         let may_begin = has_word(sql, &["begin", "start"]);
         lease.is_suspect = may_begin;
+
         // The types of a query that was not described are looked up after it.
         lease.commits_early = has_word(sql, &["commit", "end", "call"]) || (is_query && !describes);
         let running = lease.run(async |object| {
@@ -97,6 +99,7 @@ impl SqlBinding {
                 Ok((object.execute_typed(sql, &typed(&values)).await?, None))
             }
         });
+
         let (count, rows) = running.await.map_err(binding_error)?;
         let mut table = None;
         if let Some(rows) = rows {
@@ -116,6 +119,7 @@ impl SqlBinding {
             lease.is_suspect = false;
             return Ok(());
         }
+
         let why = format!(
             "the statements leave a transaction open, which is rolled back: put BEGIN and COMMIT into one request {}",
             self.0.context().origin()
@@ -136,6 +140,7 @@ impl SqlBinding {
             self.0.close();
             return Ok(Response::default());
         }
+
         let sql = request.entry("sql").filter(|sql| !sql.trim().is_empty());
         let sql =
             sql.ok_or_else(|| BindingError::Invalid("the metadata needs an entry sql".into()))?;
@@ -163,6 +168,7 @@ impl SqlBinding {
                 return Err(BindingError::Invalid(why));
             }
         };
+
         let at = |millis: u64| {
             let millis = i64::try_from(millis).unwrap_or_default();
             Timestamp::from_millisecond(millis).unwrap_or_default().to_string()

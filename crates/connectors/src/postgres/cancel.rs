@@ -29,6 +29,7 @@ pub(super) async fn cancel<T>(
         let connections = Arc::clone(connections);
         let token = token.clone();
         let ended = ended.clone();
+
         // A task, since a request outlives the statement: PgBouncer 1.18 exits if its connection closes early.
         let requests = async move {
             let world = &*connections.context.world;
@@ -43,6 +44,7 @@ pub(super) async fn cancel<T>(
         };
         drop(world.spawn("PostgreSQL request to cancel", Box::pin(requests)));
     }
+
     let _ending = ended.drop_guard();
     let ended = within(world, Deadline::after(world, CANCEL_WITHIN), work).await;
     // The server is silent, so each other connection to it would time out as well.

@@ -238,6 +238,7 @@ impl PostgresClient {
         {
             return Err(fault.clone());
         }
+
         let timeout = || PostgresFault::timeout(target, "did not answer in time", false);
         let getting = async {
             self.0.abandoned.ended().await;
@@ -262,6 +263,7 @@ impl PostgresClient {
             }
             Err(_) => timeout(),
         };
+
         // If other connections are open, only this one failed, not the server.
         if pool.status().size == 0 {
             *failure() = Some((context.world.mono().plus(FAILURE_TTL), fault.clone()));
@@ -296,11 +298,13 @@ impl PostgresClient {
                     }
                 }
             };
+
             let task = context.world.spawn("PostgreSQL notifications", Box::pin(receiving));
             let notifications = Notifications { payloads, _client: client, task: Some(task) };
             notifications._client.batch_execute(&format!("LISTEN {channel}")).await?;
             Ok(notifications)
         };
+
         let due = Deadline::after(&*context.world, target.hosts.total_timeout());
         let opened = within(&*context.world, due, opening).await;
         let opened =

@@ -32,6 +32,7 @@ pub(super) async fn table(client: &Client, rows: &[Row]) -> Result<Json, tokio_p
     if others.is_empty() {
         return Ok(table);
     }
+
     let mut texts: Vec<String> = Vec::with_capacity(others.len());
     for chunk in others.chunks(TEXTS_MAX) {
         let columns: Vec<String> =
@@ -201,6 +202,7 @@ fn numeric(raw: &[u8]) -> Option<Json> {
         0xF000 => return Some(json!("-Infinity").into()),
         _ => return Some(json!("NaN").into()),
     };
+
     let count = i32::from(count);
     let weight = i32::from(weight);
     let group = |power: i32| match usize::try_from(weight - power) {
@@ -211,6 +213,7 @@ fn numeric(raw: &[u8]) -> Option<Json> {
     for power in (0..weight.max(0)).rev() {
         text.push_str(&format!("{:04}", group(power)?));
     }
+
     if let Ok(scale @ 1..) = usize::try_from(scale) {
         let mut fraction = String::new();
         for power in 1..=i32::try_from(scale.div_ceil(4)).ok()? {
@@ -241,6 +244,7 @@ mod tests {
         ] {
             assert_eq!(numeric(&raw(parts)).unwrap().to_string(), text);
         }
+
         for (sign, text) in [(0xC000_u16, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")] {
             assert_eq!(numeric(&raw(&[0, 0, sign.cast_signed(), 0])).unwrap().into_text(), text);
         }

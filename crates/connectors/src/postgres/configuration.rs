@@ -51,6 +51,7 @@ impl Configuration {
         if keys.len() > limits::KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
+
         let rows = match keys {
             [] => self.client.read(&self.select_all, &[]).await?,
             keys => self.client.read(&self.select_keys, &[&keys]).await?,
@@ -65,6 +66,7 @@ impl Configuration {
             if bytes > limits::ANSWER_BYTES_MAX {
                 return Err(GetError::AnswerTooLarge);
             }
+
             let metadata = row.get::<_, Option<String>>(3);
             let metadata =
                 metadata.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
@@ -74,6 +76,7 @@ impl Configuration {
                 metadata: texts(metadata),
                 ..Version::default()
             };
+
             // A key can have several versions: the highest counts.
             let rank = |candidate: &Version| rank(candidate.label.as_deref().unwrap_or_default());
             if versions.get(&key).is_none_or(|other| rank(other) < rank(&version)) {
@@ -96,6 +99,7 @@ fn rank(label: &str) -> impl Ord + use<> {
             .map(|digits| (digits.len(), digits.to_owned()))
             .collect()
     };
+
     let is_suffix = |at: &usize| {
         label[..*at].ends_with(|character: char| character.is_ascii_digit())
             && label[at + 1..].starts_with(char::is_alphabetic)

@@ -102,6 +102,7 @@ pub(super) fn driver(
         ("verify-full", _) => ("require", Check::Name),
         _ => return Err(ConnectionStringError::SslMode),
     };
+
     let [min, max] =
         ["min", "max"].map(|end| params.remove(&format!("ssl_{end}_protocol_version")));
     let versions = tls::versions(min.as_deref(), max.as_deref())?;
@@ -113,9 +114,11 @@ pub(super) fn driver(
             *wanted = (*nearest).to_owned();
         }
     }
+
     if !params.contains_key("hostaddr") {
         params.entry("host".to_owned()).or_insert_with(|| "localhost".to_owned());
     }
+
     let mut text = format!("sslmode={mode}");
     let mut session = params.get("options").cloned().unwrap_or_default();
     for (key, value) in params.iter() {
@@ -127,6 +130,7 @@ pub(super) fn driver(
             session.push_str(&format!(" -c {key}={value}"));
         }
     }
+
     // The driver's error may quote an invalid value, but never the password, since every password is valid.
     let mut config: Config = text.parse().map_err(ConnectionStringError::Value)?;
     if !session.trim().is_empty() {
@@ -137,12 +141,14 @@ pub(super) fn driver(
     {
         config.password(password);
     }
+
     if config.get_application_name().is_none() {
         config.application_name("outrigger");
     }
     if config.get_connect_timeout().is_none() {
         config.connect_timeout(CONNECT_WITHIN);
     }
+
     // These two detect a host that has vanished, between calls and during one.
     if !params.contains_key("keepalives_idle") {
         config.keepalives_idle(SILENCE_MAX);
@@ -176,6 +182,7 @@ pub(super) fn pairs(text: &str) -> Result<BTreeMap<String, String>, ConnectionSt
         None => from_words(text)?,
     };
     let filled = entries.into_iter().filter(|(_, value)| !value.is_empty());
+
     // Accept `database`, the name of the component setting, for `dbname`.
     let names = filled.map(|(key, value)| match key.to_ascii_lowercase().as_str() {
         "database" => ("dbname".to_owned(), value),
@@ -205,6 +212,7 @@ fn from_url(url: &str) -> Vec<(String, String)> {
         names.push(plain(name.trim_matches(['[', ']'])));
         ports.push(port.to_owned());
     }
+
     let mut entries = vec![
         ("user".to_owned(), plain(user)),
         ("password".to_owned(), plain(password)),
@@ -250,6 +258,7 @@ fn from_words(text: &str) -> Result<Vec<(String, String)>, ConnectionStringError
             }
             value.push(letter);
         }
+
         // In the forms of JDBC and .NET, the password would pass for a part of a name, and be printed with it.
         let is_url = key.contains([':', '/']);
         let has_further_pairs =
@@ -299,6 +308,7 @@ mod tests {
         assert_eq!(config.get_target_session_attrs(), TargetSessionAttrs::ReadWrite);
         assert_eq!((config.get_hosts().len(), config.get_ports()), (3, &[1, 2, 5432][..]));
         assert_eq!(place(&params), "a:1, ::1:2, c:5432");
+
         let mut params =
             pairs("user=postgres pool_max_conns=3 ssl_min_protocol_version=TLSv1.3").unwrap();
         let (config, _) = driver(&mut params).unwrap();

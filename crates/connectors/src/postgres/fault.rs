@@ -198,6 +198,7 @@ fn describe_transport(error: &Error) -> String {
         text = cause.to_string();
         source = cause.source();
     }
+
     let has = |part: &str| text.contains(part);
     match () {
         () if has("failed to lookup") => "is not found: there is no host of that name; check the host in the component".to_owned(),

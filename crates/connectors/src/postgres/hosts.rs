@@ -70,6 +70,7 @@ impl Hosts {
         if self.configs.len() == 1 {
             return attempt(0).await;
         }
+
         let first = self.first.load(Relaxed);
         let count = self.configs.len();
         loop {
@@ -78,6 +79,7 @@ impl Hosts {
                 let config = &self.configs[at];
                 let needs_primary =
                     config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
+
                 // The caller may give up before this host's timeout. The next caller then begins behind it.
                 let pass_over = async {
                     world.sleep(SILENT_AFTER).await;
@@ -86,6 +88,7 @@ impl Hosts {
                     }
                     world.sleep(timeout(config).saturating_sub(SILENT_AFTER)).await;
                 };
+
                 let answered = tokio::select! {
                     biased;
                     answer = attempt(at) => Some(answer),

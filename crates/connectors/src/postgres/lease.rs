@@ -166,6 +166,7 @@ impl Lease {
             return Err(PostgresFault::timeout(target, "closed the connection", false));
         };
         self.busy = true;
+
         let due = if self.open { self.connections.due() } else { self.due };
         let token = object.cancel_token();
         let mut working = pin!(work(object));
@@ -183,6 +184,7 @@ impl Lease {
             };
             return Err(PostgresFault::timeout(target, what, !is_undone));
         };
+
         self.busy = false;
         result.map_err(|error| {
             let is_read_only = error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION);

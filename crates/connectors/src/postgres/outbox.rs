@@ -194,6 +194,7 @@ impl Outbox {
             if progress.retry.is_some_and(|retry| retry.expired(world.mono())) {
                 progress.rewind();
             }
+
             let held = progress.held.len();
             let wait = self.relay(publisher, progress).await?;
             if !wait.is_zero() {
@@ -204,6 +205,7 @@ impl Outbox {
             if held > 0 && held == progress.held.len() {
                 progress.retry.get_or_insert(Deadline::after(world, POLL));
             }
+
             let due = Deadline::after(world, wait);
             let due = progress.retry.map_or(due, |retry| retry.earliest(due));
             if !wait.is_zero()
@@ -228,6 +230,7 @@ impl Outbox {
         let has_lock = self.lock(&mut lease).await?;
         // Fails without the right to delete, and in a read-only database. That may be a former primary, whose table stays empty.
         lease.batch(&format!("DELETE FROM {table} WHERE false")).await?;
+
         // That statement has locked the table against changes of its columns.
         let Statements { select, delete } = &self.statements(&mut lease).await?;
         let rows = match has_lock && progress.held.len() < HELD_MAX {
@@ -240,11 +243,13 @@ impl Outbox {
             let is_notified = has_lock && self.client.names_statements();
             return Ok(if is_notified { POLL } else { self.lease_time() / 10 });
         }
+
         // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
         let end = Deadline::after(world, self.lease_time() / 10);
         let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
         let ids = ids.map_err(|error| self.client.explain(&error))?;
         progress.published.retain(|(id, _), _| ids.contains(id));
+
         let mut published = Vec::new();
         let mut outcome = Ok(Duration::ZERO);
         for (id, row) in ids.into_iter().zip(&rows) {
@@ -270,10 +275,12 @@ impl Outbox {
                 Err(Unpublished::Failed(cause)) => outcome = Err(Stall::Broker(cause)),
                 Err(Unpublished::Closed) => outcome = Ok(self.lease_time() / 10),
             }
+
             if !matches!(outcome, Ok(Duration::ZERO)) || end.expired(world.mono()) {
                 break;
             }
         }
+
         let (ids, places): (Vec<i64>, Vec<String>) = published.into_iter().unzip();
         let deleted = lease.write(delete, &[&ids, &places]).await?;
         // Without a commit, whatever a trigger has done in place of the deletion is undone.
@@ -330,6 +337,7 @@ impl Outbox {
         } else if progress.held_keys.contains(&key) {
             return Ok(Outcome::PassedOver);
         }
+
         let to = (topic.pubsub.clone(), topic.name.clone());
         let label = label(row);
         let started = world.mono();
@@ -357,6 +365,7 @@ impl Outbox {
         } else {
             Ok(Outcome::PassedOver)
         };
+
         let is_held = matches!(passed_over, Ok(_) | Err(Unpublished::Refused(_)));
         if is_held && !key.is_empty() {
             progress.held_keys.insert(key);
@@ -402,6 +411,7 @@ impl Outbox {
             );
             progress.refusals.insert(label, why);
         }
+
         if progress.held.len() == HELD_MAX {
             tracing::warn!(
                 "the outbox {table} of {component} is stalled: {HELD_MAX} rows have failed or wait for one that has"
@@ -426,6 +436,7 @@ impl Outbox {
         let members = object.into_iter().flatten().filter(|(_, value)| !value.is_null());
         let mut metadata: Metadata =
             members.map(|(name, value)| (name, value.into_text())).collect();
+
         // Ids of rows recur in other schemas and databases, and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
         let origin = text("origin")?.unwrap_or_default();
         let hash = digest(&SHA256, format!("{origin} {written} {data}").as_bytes());
@@ -446,6 +457,7 @@ impl Outbox {
         if matches!(types.get("id"), None | Some(&("uuid" | "text" | "character varying"))) {
             return Err(Stall::NoGrowingId);
         }
+
         // In a table that the user has made without that column, the writing transaction and its server stand in for the time.
         let written = match types.get("written_at") {
             Some(&"timestamp with time zone") => "encode(timestamptz_send(written_at), 'hex')",
@@ -455,6 +467,7 @@ impl Outbox {
             _ if types.contains_key("xmin") => "xmin",
             _ => "''",
         };
+
         // Rows may share an id. Those of a view have nothing else.
         let place =
             if types.contains_key("ctid") { "tableoid::text || ctid::text" } else { "id::text" };
@@ -475,6 +488,7 @@ impl Outbox {
                FROM {table} AS outbox WHERE {label} NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {BATCH_ROWS_MAX}) batch
              WHERE coalesce(before, 0) < {BATCH_BYTES_MAX} ORDER BY id"
         );
+
         let delete = format!("DELETE FROM {table} WHERE id = ANY($1) AND {place} = ANY($2)");
         Ok(Statements {
             select: Sql::new(text, [Type::TEXT_ARRAY]),
@@ -518,6 +532,7 @@ impl Outbox {
             }
             return Ok(());
         }
+
         let bare = table.rsplit('.').next().unwrap_or(table);
         let create = format!(
             "SELECT pg_advisory_xact_lock(hashtext('outrigger outbox'), hashtext('{table}'));

@@ -27,6 +27,7 @@ pub(super) async fn is_direct(client: &Client) -> Result<bool, Error> {
     // The driver reveals the id only in a request to cancel, which is written to memory here.
     let recording = Recording::default();
     drop(client.cancel_token().cancel_query_raw(recording.clone(), Unencrypted).await);
+
     let request = recording.0.lock().clone();
     let named = request.last_chunk::<ID_AND_KEY_BYTES>().and_then(|end| end.first_chunk());
     let Some(named) = named.map(|id| i32::from_be_bytes(*id).to_string()) else { return Ok(false) };

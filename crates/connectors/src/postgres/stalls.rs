@@ -121,6 +121,7 @@ impl Stalls {
         for topic in self.topics.values_mut() {
             topic.do_others_work = true;
         }
+
         let Some(topic) = self.topics.get_mut(to) else { return false };
         let was_on_trial = topic.state == State::OnTrial;
         if was_on_trial {
@@ -131,6 +132,7 @@ impl Stalls {
             topic.failed.values_mut().for_each(|turn| *turn = now);
             topic.last_turn = now;
         }
+
         topic.wasted = Duration::ZERO;
         if topic.state != State::Open || topic.failed.is_empty() {
             self.topics.remove(to);
@@ -149,6 +151,7 @@ impl Stalls {
         if self.topics.is_empty() {
             return;
         }
+
         let held = BTreeSet::from_iter(held);
         self.topics.retain(|_, topic| {
             // A row that is written later must not overtake without need. The next trial starts at the front.
@@ -213,6 +216,7 @@ impl FailingTopic {
                 self.state = State::Waiting;
             }
         }
+
         if self.state == State::Open {
             self.cause = cause;
             return Ruling::Refused;

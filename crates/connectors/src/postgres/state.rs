@@ -119,6 +119,7 @@ impl StateStore {
         let version = if &*context.version == "v2" { Version::Two } else { Version::One };
         let tables = Tables::read(settings, version)?;
         let interval = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
+
         // A negative interval turns the cleanup off.
         let negative =
             settings.text("cleanupInterval").or(settings.text("cleanupIntervalInSeconds"));
@@ -137,6 +138,7 @@ impl StateStore {
             preparing: Mutex::default(),
         });
         context.offer_ping(&inner, |inner| async move { inner.ping().await });
+
         let maintain = maintain(Arc::clone(&inner), interval);
         let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
         let table = &inner.tables.state;
@@ -257,6 +259,7 @@ impl StateStoreInner {
             created.map_err(PostgresFault::for_read)?;
             self.has_guard_function.store(true, Ordering::Release);
         }
+
         let mut attempts = 1;
         loop {
             match self.attempt(&steps, guard, due).await {
@@ -291,6 +294,7 @@ impl StateStoreInner {
             }
             Ok(())
         };
+
         let mut lease = self.client.lease(due).await?;
         match &executions[..] {
             [] => Ok(Ok(())),
@@ -318,6 +322,7 @@ impl<'a> Step<'a> {
         if !etag.is_empty() && version == Version::One && etag.parse::<u32>().is_err() {
             return Err(ApplyError::EtagMalformed { key: key.clone(), etag: etag.to_owned() });
         }
+
         let condition = match concurrency {
             _ if !etag.is_empty() => Condition::Etag(etag),
             Concurrency::FirstWrite | Concurrency::IfAbsent => Condition::Absent,
@@ -331,6 +336,7 @@ impl<'a> Step<'a> {
                 let bytes = set.data.len();
                 return Err(ApplyError::ValueTooLarge { key, bytes });
             }
+
             step.data = &set.data;
             step.binary =
                 version == Version::Two || !is_json(set.content_type.as_deref(), &set.data);
@@ -367,6 +373,7 @@ fn steps(changes: &[Change], version: Version) -> Result<Vec<Step<'_>>, ApplyErr
     if changes.len() > OPERATIONS_MAX {
         return Err(ApplyError::TooManyOperations { count: changes.len() });
     }
+
     let mut steps = BTreeMap::new();
     for change in changes {
         let mut step = Step::new(change, version)?;
@@ -441,6 +448,7 @@ impl Statements {
                 tag: ", etag = gen_random_uuid()",
             },
         };
+
         let until = "now() + $4 * interval '1 millisecond'";
         let live = format!("({expires} IS NULL OR {expires} > now())");
         let change = |text: String| {
@@ -458,6 +466,7 @@ impl Statements {
             }
             Sql::new(text, &types[..5])
         };
+
         let new =
             format!("(value{flag}, {expires}, {updated}) = ROW ({kept}, {until}, now()){tag}");
         let set = format!(
@@ -472,6 +481,7 @@ impl Statements {
             );
             Sql::new(text, [kind, Type::TEXT])
         };
+
         Self {
             get_with_guard: with_guard("$1", Type::TEXT),
             get_many_with_guard: with_guard("ANY($1)", Type::TEXT_ARRAY),

@@ -63,6 +63,7 @@ impl Tables {
         if self.migration_level(lease).await? >= migrations.len() {
             return Ok(());
         }
+
         let Self { settings, progress, .. } = self;
         let shared = format!(
             "CREATE TABLE IF NOT EXISTS {settings} (key text NOT NULL PRIMARY KEY, value text NOT NULL);
@@ -77,6 +78,7 @@ impl Tables {
             }
             attempts += 1;
         }
+
         // Atomic. If another process has migrated while this one waited for the lock, nothing changes.
         let script = migrations.join(";\n");
         let count = migrations.len();
@@ -100,6 +102,7 @@ impl Tables {
         if !rows.first().is_some_and(|row| row.get(0)) {
             return Ok(0);
         }
+
         let text = format!("SELECT value FROM {} WHERE key = $1", self.settings);
         let rows = lease.read(&Sql::new(text, [Type::TEXT]), &[&self.progress]).await?;
         let level = rows.first().and_then(|row| row.get::<_, String>(0).parse().ok());

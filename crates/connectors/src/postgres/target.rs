@@ -60,9 +60,11 @@ impl PostgresTarget {
                 params.insert(key.to_owned(), value.to_owned());
             }
         }
+
         if params.is_empty() {
             settings.required("connectionString")?;
         }
+
         let mode =
             settings.text("queryExecMode").or(params.get("default_query_exec_mode").map(|s| &**s));
         let prepares = match mode {
@@ -74,6 +76,7 @@ impl PostgresTarget {
                 return Err(settings.malformed("queryExecMode", wanted));
             }
         };
+
         let in_string = params.get("pool_max_conns").and_then(|count| count.parse().ok());
         let connections = settings.integer("maxConns", 0..=1_000)?.filter(|count| *count > 0);
         let connections = connections.or(in_string).unwrap_or(CONNECTIONS);

@@ -105,6 +105,7 @@ pub(super) fn config(
         }
         return Ok(builder.with_no_client_auth());
     };
+
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain = chain.map_err(|error| TlsError::Unreadable(certificate.clone(), error))?;
     let private_key = PrivateKeyDer::from_pem_file(key)
@@ -167,6 +168,7 @@ impl Verifier {
         if self.check != Check::Nothing || EndEntityCert::try_from(certificate).is_ok() {
             return usual(message, certificate, signed, algorithms);
         }
+
         let unreadable = Error::from(CertificateError::BadEncoding);
         let (_, read) =
             x509_parser::parse_x509_certificate(certificate).map_err(|_| unreadable.clone())?;

@@ -133,6 +133,7 @@ impl PreparedTransactions {
         }
         let mut lease = self.work.lease(due).await?;
         let origin = origin(&mut lease).await?;
+
         // The server gives up the locks by itself if this host vanishes.
         let ms = due.remaining(self.work.context().world.mono()).as_millis() + 1_000;
         let limits = format!(
@@ -155,6 +156,7 @@ impl PreparedTransactions {
                 );
                 object.execute_typed(&sql, &typed(&values)).await
             });
+
             let count =
                 running.await.map_err(|fault| TwoPhaseError::Statement { number, fault })?;
             if let Some(expected) = expected.filter(|expected| *expected != count) {
@@ -180,6 +182,7 @@ impl PreparedTransactions {
                 return Ok(());
             }
         }
+
         let Some((id, origin_then)) = token.split_once('@') else { return Ok(()) };
         let origin_now = origin(&mut lease).await?;
         let place = self.endings.place().to_owned();
@@ -189,6 +192,7 @@ impl PreparedTransactions {
         if origin_now != origin_then {
             return if commits { Err(TwoPhaseError::Failover { place }) } else { Ok(()) };
         }
+
         // It has ended before, and the server still knows how.
         let status =
             column(&mut lease, &format!("SELECT txid_status({})", quoted(id))).await?.concat();

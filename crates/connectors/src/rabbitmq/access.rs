@@ -37,12 +37,14 @@ impl Access {
         if is_external && settings.text("clientCert").is_none() {
             return Err(settings.unusable("saslExternal", "it needs clientCert and clientKey"));
         }
+
         for node in &mut nodes {
             node.query.heartbeat.get_or_insert(heartbeat);
             if is_external {
                 node.query.auth_mechanism = Some(SASLMechanism::External);
             }
         }
+
         let client_name = settings
             .text("clientName")
             .map_or_else(|| format!("outrigger - {}", context.app_id), str::to_owned);
@@ -68,6 +70,7 @@ impl Access {
             },
             ConnectionProperties::default().with_connection_name(self.client_name.as_str().into()),
         );
+
         let due = Deadline::after(world, CONNECT_WITHIN);
         let why = match within(world, due, Box::pin(connecting)).await {
             Ok(Ok(connection)) => return Ok(connection),
@@ -103,6 +106,7 @@ fn nodes(settings: &Settings<'_>) -> Result<Vec<AMQPUri>, Issue> {
         }
         return Ok(nodes);
     }
+
     let hostname = settings.text("hostname").unwrap_or("localhost");
     let mut node = parse(&format!("{}://{hostname}", protocol.unwrap_or_default()))
         .ok_or_else(|| settings.unusable("hostname", "it is not HOST or HOST:PORT"))?;

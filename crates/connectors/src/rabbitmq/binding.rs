@@ -35,6 +35,7 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     if settings.text("connectionString").or(settings.text("hostname")).is_none() {
         settings.required("host")?;
     }
+
     let name = short("the name of a queue", settings.required("queueName")?)
         .map_err(|fault| settings.unusable("queueName", &fault.to_string()))?;
     let mut arguments = FieldTable::default();
@@ -47,6 +48,7 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
         // Only this type has that argument, and it may not be the server's default.
         arguments.insert(QUEUE_TYPE.into(), message::text_value("classic"));
     }
+
     let auto_delete = settings.switch("deleteWhenUnused")? == Some(true);
     let exclusive = settings.switch("exclusive")? == Some(true);
     let mut durable = settings.switch("durable")?;
@@ -59,12 +61,14 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
         arguments.insert(QUEUE_TYPE.into(), message::text_value("quorum"));
         durable = Some(true);
     }
+
     if durable.is_none() {
         tracing::warn!(
             "a restart of RabbitMQ deletes the queue {name} with its messages: to keep them, use a queue with durable set to true {}",
             context.origin()
         );
     }
+
     let binding = Arc::new(QueueBinding {
         publisher: Arc::new(Publisher::new(Server::open(settings, context)?)),
         queue: Queue { name, durable: durable == Some(true), auto_delete, exclusive, arguments },
@@ -130,6 +134,7 @@ impl Input for QueueBinding {
                 if !self.queue.auto_delete || failure.is_empty() {
                     handler.until_ready().await;
                 }
+
                 let ended = match self.open_reader().await {
                     Ok(reader) => {
                         failure.clear();
@@ -176,6 +181,7 @@ impl QueueBinding {
                 );
             });
         }
+
         let terms = Terms {
             queue: self.queue.name.clone(),
             is_auto_deleted,
@@ -218,6 +224,7 @@ impl QueueBinding {
                     return Ok(());
                 }
             }
+
             let settled = reader.answer_all(vec![receipt]).await;
             if settled.is_err() && outcome == Outcome::Handled && !message.id.is_empty() {
                 *unacknowledged = Some(message);
@@ -241,6 +248,7 @@ impl QueueBinding {
                 }
                 Ok::<_, Fault>(Outcome::AppGone)
             };
+
             tokio::select! {
                 biased;
                 () = handler.until_ready() => {}
@@ -249,6 +257,7 @@ impl QueueBinding {
             if !reader.begin(message.receipt) {
                 return Ok(Outcome::BackInQueue);
             }
+
             let event = Event { data: message.data.clone(), metadata: message.metadata.clone() };
             if let Some(result) = handler.offer(event).await {
                 return Ok(if result.is_ok() { Outcome::Handled } else { Outcome::Failed });

@@ -47,6 +47,7 @@ impl Definition {
             self.durable = true;
             return true;
         }
+
         // Quorum queues have no mode, nor has any queue since 4.3.
         if is_about(QUEUE_MODE) && self.arguments.contains_key(QUEUE_MODE) {
             let mut arguments = self.arguments.inner().clone();
@@ -54,6 +55,7 @@ impl Definition {
             self.arguments = arguments.into();
             return true;
         }
+
         // The queue exists: an operator has made it, or the default type has changed since.
         if is_about(QUEUE_TYPE)
             && let [next, rest @ ..] = self.other_types

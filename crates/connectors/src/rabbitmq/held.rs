@@ -50,11 +50,13 @@ impl Held {
         if has_failed {
             self.failing.insert(received.receipt);
         }
+
         // Without an id, a message would begin its attempts anew whenever it comes back.
         if received.id.is_empty() && self.wait_max.is_some() {
             let Receipt { group, number } = received.receipt;
             received.id = earlier_id.unwrap_or_else(|| format!("{group:x}-{number}"));
         }
+
         // A channel never gets a message that it holds. This is a second copy, which needs an acknowledgement of its own.
         if !self.ids.insert(received.id.clone()) {
             received.id.clear();
@@ -90,6 +92,7 @@ impl Held {
         if !waiting.clone().any(|(_, message)| is_stale(message)) {
             return Vec::new();
         }
+
         // What was read ahead goes with them, or it would overtake them.
         let leaving = waiting.filter(|(_, message)| is_stale(message) || !message.has_failed);
         let mut receipts = Vec::from_iter(leaving.map(|(receipt, _)| *receipt));
@@ -97,6 +100,7 @@ impl Held {
         if self.returned.len() >= RETURNED_MAX {
             self.returned.clear();
         }
+
         for receipt in &receipts {
             if let Some(Message { id, fingerprint: Some(hash), has_failed: true, .. }) =
                 self.messages.get(receipt)
@@ -124,6 +128,7 @@ mod tests {
             );
             held.unread.pop_back().unwrap().id
         };
+
         let first = id_of(&mut held, 1);
         held.messages.values_mut().for_each(|message| message.has_failed = true);
         held.take_stale(Mono(0).plus(IDLE_WAIT_MAX));

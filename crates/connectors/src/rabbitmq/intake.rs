@@ -100,6 +100,7 @@ impl Intake {
         let server = &publisher.server;
         let channel = server.channel().await?;
         server.request(channel.basic_qos(terms.prefetch, BasicQosOptions::default())).await?;
+
         let intake = Arc::new(Self {
             publisher: Arc::clone(publisher),
             terms,
@@ -110,6 +111,7 @@ impl Intake {
             failure: OnceLock::new(),
             collision_warning: Once::new(),
         });
+
         let (sender, started) = oneshot::channel();
         drop(intake.world().spawn("RabbitMQ intake", Box::pin(Arc::clone(&intake).run(sender))));
         started.await.unwrap_or(Err(Fault::Cancelled))?;
@@ -147,6 +149,7 @@ impl Intake {
             }
             INTAKES.lock().push(Arc::downgrade(&self));
         }
+
         drop(self.world().spawn("RabbitMQ queue check", Box::pin(Arc::clone(&self).watch_queue())));
         drop(started.send(Ok(())));
         tokio::select! {
@@ -176,10 +179,12 @@ impl Intake {
             // A deleted exchange takes its bindings with it.
             let Some(routing) = &self.terms.routing else { continue };
             let restored = Box::pin(routing.restore(server)).await;
+
             // The server cancels no consumer when it deletes a queue whose node counts as down.
             if restored.as_ref().is_err_and(is_queue_missing) {
                 return self.close().await;
             }
+
             // The consumer goes on, since its end might delete the queue.
             if !has_failed && let Err(error) = &restored {
                 let queue = self.terms.queue.as_str();
@@ -307,6 +312,7 @@ impl Intake {
             }
         }
         self.warn_of_collision(delivery.exchange.as_str());
+
         let mut message = received(delivery, self.terms.with_properties);
         // Tags recur on the next channel, and the delivery path forgets a whole group when one of its messages has gone back.
         message.receipt.group = self.world().random();

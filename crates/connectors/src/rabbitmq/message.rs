@@ -60,6 +60,7 @@ impl Outgoing {
         if let Some(id) = property("correlationID")? {
             properties = properties.with_correlation_id(id);
         }
+
         if let Some(kind) = property("type")? {
             properties = properties.with_type(kind);
         }
@@ -69,6 +70,7 @@ impl Outgoing {
         if let Some(lifetime) = lifetime {
             properties = properties.with_expiration(milliseconds(lifetime).to_string().into());
         }
+
         let routing_key = entry(&metadata, "routingKey").or_else(|| entry(&metadata, OUTBOX_KEY));
         let routing_key = short("routingKey", routing_key.unwrap_or_default())?;
         let mut headers = headers(metadata)?;
@@ -96,6 +98,7 @@ fn headers(metadata: Metadata) -> Result<FieldTable, Fault> {
     if sizes.sum::<usize>() > HEADER_BYTES_MAX {
         return Err(Fault::Invalid(format!("the metadata exceed {HEADER_BYTES_MAX} bytes")));
     }
+
     let mut headers = FieldTable::default();
     for (name, value) in metadata {
         // The server would close the channel, which other publishes share.
@@ -158,6 +161,7 @@ pub(super) fn received(delivery: Delivery, with_properties: bool) -> Received {
             metadata.entry(name.as_str().to_owned()).or_insert(text);
         }
     }
+
     let data = Bytes::from(data);
     Received {
         receipt: Receipt { group: 0, number: delivery_tag },
@@ -183,6 +187,7 @@ fn prefixed(properties: &BasicProperties) -> Metadata {
         ("type", properties.kind()),
         ("contenttype", properties.content_type()),
     ];
+
     let standard =
         standard.into_iter().map(|(name, value)| (name, value.clone().map(String::from)));
     let headers = properties.headers().iter().flatten();

@@ -55,18 +55,21 @@ impl Options {
             Some("headers") => ExchangeKind::Headers,
             _ => return Err(settings.malformed("exchangeKind", "fanout, topic, direct or headers")),
         };
+
         let mut limits = FieldTable::default();
         for (name, argument) in LIMITS {
             if let Some(limit @ 1..) = settings.integer(name, i64::MIN..=i64::MAX)? {
                 limits.insert(argument.into(), AMQPValue::LongLongInt(limit));
             }
         }
+
         let is_single = |name| match settings.text(name) {
             None => Ok(None),
             Some("single") => Ok(Some(true)),
             Some("parallel") => Ok(Some(false)),
             Some(_) => Err(settings.malformed(name, "single or parallel")),
         };
+
         let is_single = is_single("concurrencyMode")?.or(is_single("concurrency")?) == Some(true);
         let requeues = settings.switch("requeueInFailure")? == Some(true);
         let prefetch = prefetch(settings)?;
@@ -162,6 +165,7 @@ impl Subscription {
         if let Some(levels) = number(metadata, "maxPriority")? {
             numbers.insert(MAX_PRIORITY.into(), max_priority(levels));
         }
+
         let is_quorum = entry(metadata, "queueType")
             .map(|queue_type| {
                 is_quorum(queue_type).ok_or_else(|| malformed("queueType", QUEUE_TYPES))

@@ -112,6 +112,7 @@ impl Publisher {
             publishes.push(outlet.publish(to, message));
         }
         outlet.unfinished.fetch_add(messages.len(), Ordering::Relaxed);
+
         // A publish queues its frames when it is first polled, and `join_all` starts them in order.
         let results = join_all(publishes).await;
         outlet.unfinished.fetch_sub(messages.len(), Ordering::Relaxed);
@@ -138,6 +139,7 @@ impl Publisher {
             Destination::Queue(queue) => ("queue", queue.name.clone()),
             Destination::ExistingQueue(name) => ("existing queue", name.clone()),
         };
+
         let mut slots = self.slots.lock();
         if slots.len() >= CHANNELS_MAX && !slots.contains_key(&key) {
             // A random choice lets busy destinations keep their channels most of the time.
@@ -166,6 +168,7 @@ impl Publisher {
             },
             Destination::ExistingQueue(_) => {}
         }
+
         let channel = server.request(connection.create_channel()).await?;
         server.request(channel.confirm_select(ConfirmSelectOptions::default())).await?;
         Ok(Outlet {
@@ -200,6 +203,7 @@ impl Outlet {
                 (ShortString::default(), name.clone())
             }
         };
+
         let options = BasicPublishOptions { mandatory: true, immediate: false };
         let properties = message.properties.clone();
         let sent = self.channel.basic_publish(exchange, key, options, &message.data, properties);

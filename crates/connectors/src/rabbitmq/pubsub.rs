@@ -112,6 +112,7 @@ impl RabbitBroker {
         } else {
             entry(&metadata, "ttl").map(message::lifetime).transpose()?.or(self.options.lifetime)
         };
+
         let mut outgoing = Outgoing::new(data, metadata, lifetime, world)?;
         if route == Route::DeadLetter {
             // The key was meant for the original topic.
@@ -137,6 +138,7 @@ impl RabbitBroker {
                 _ => runs.push((route, vec![outgoing])),
             }
         }
+
         let mut results = Vec::new();
         for (route, run) in &runs {
             let to = match route {
@@ -215,6 +217,7 @@ impl RabbitBroker {
         if !self.queue(topic, group)?.auto_delete {
             return self.declare_and_consume(topic, group).await;
         }
+
         // The server deletes a temporary queue only after it has had a consumer. So this goes on if the caller gives up.
         let broker = self.clone();
         let topic = topic.to_owned();
@@ -243,6 +246,7 @@ impl RabbitBroker {
         if options.has_dead_letters && !is_tail {
             dead_letters = Some(self.add_dead_letters(&mut queue).await?);
         }
+
         let is_auto_deleted = queue.declare(server).await?;
         queue.bind(server, &exchange, &keys).await?;
         let is_new = self.remember(topic, group, &queue.name);
@@ -253,6 +257,7 @@ impl RabbitBroker {
                 server.context.origin()
             );
         }
+
         // Reading ahead hides the round trip of an acknowledgement, but would overtake an event that another consumer gives back.
         let ahead =
             self.subscription.in_flight.saturating_mul(if options.is_ordered { 1 } else { 2 });
@@ -260,6 +265,7 @@ impl RabbitBroker {
         let source = Source { system, topic: topic.to_owned(), group: queue.name.to_string() };
         let is_single_active = self.subscription.is_single_active;
         let is_classic = !self.subscription.is_quorum.unwrap_or(options.is_quorum);
+
         // Events that go back to such a queue can be overtaken by those that another consumer has got already.
         let guards_order =
             options.is_ordered && (is_auto_deleted || (is_single_active && is_classic));
@@ -267,6 +273,7 @@ impl RabbitBroker {
         if is_auto_deleted {
             self.publisher.temporary_queues.add(&self.temporary_queue, &routing);
         }
+
         let terms = Terms {
             queue: routing.queue.name.clone(),
             routing: Some(routing),

@@ -69,6 +69,7 @@ impl QueueReader {
                 answers.push(self.answer(receipt.number, message.is_rejected));
             }
         }
+
         // The queue may have gone with a consumer that has looked into it, and the server would then discard the message.
         if rejects && let Some(letters) = &self.intake.terms.dead_letters {
             Box::pin(letters.restore(self.intake.server())).await?;

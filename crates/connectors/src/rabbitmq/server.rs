@@ -55,6 +55,7 @@ impl Server {
             publishing: Mutex::default(),
             consuming: Mutex::default(),
         });
+
         context.offer_ping(&server, |server| async move {
             let connection = server.connection(&server.consuming).await;
             connection.map(drop).map_err(|fault| server.locate(fault))
@@ -108,6 +109,7 @@ impl Server {
         {
             return Err(fault.clone());
         }
+
         let nodes = &self.access.nodes;
         let mut fault = Fault::Timeout;
         for _ in nodes {

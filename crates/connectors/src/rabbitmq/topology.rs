@@ -62,6 +62,7 @@ impl Queue {
             if definition.adapt(&error.to_string()) {
                 continue;
             }
+
             let text = match refusal(&error) {
                 Some((AMQPSoftError::PRECONDITIONFAILED, text)) => text.to_owned(),
                 Some((AMQPSoftError::ACCESSREFUSED, text)) => {
@@ -73,6 +74,7 @@ impl Queue {
                 let is_about_flag = text.contains("'auto_delete'");
                 return Err(Fault::Conflict(if is_about_flag { first } else { text }));
             }
+
             // The server also says this of a definition that is invalid. The other flag must never create a queue: one that deletes
             // itself would lose messages.
             if Box::pin(self.exists(server)).await? {
@@ -99,6 +101,7 @@ impl Queue {
         if definition.durable || self.exclusive {
             return declare(server.channel().await?).await;
         }
+
         // A server that denies transient queues ends the whole connection, and with it all consumers and their temporary queues.
         let connection = server.spare_connection().await?;
         let result = declare(server.request(connection.create_channel()).await?).await;

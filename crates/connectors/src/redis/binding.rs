@@ -28,6 +28,7 @@ impl RedisBinding {
                 })?)
             }
         };
+
         let mut response = Response::default();
         match request.operation.as_str() {
             "create" => {

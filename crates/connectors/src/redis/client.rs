@@ -137,6 +137,7 @@ impl RedisClient {
             }
             _ => {}
         }
+
         if self.0.writes.load(Ordering::Relaxed) && !self.is_cluster() && is_read_only(&self).await
         {
             // After a failover the server's name may stand for another.
@@ -215,6 +216,7 @@ impl RedisClient {
         let shared = self.shared().await?;
         let mut pipeline = Pipeline::new();
         pipeline.add_command(command.clone()).cmd("INFO").arg("server");
+
         let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
                        info: Option<redis::InfoDict>,
                        nodes| ScanPage {
@@ -238,6 +240,7 @@ impl RedisClient {
             };
         };
         pipeline.cmd("CLUSTER").arg("NODES");
+
         let route = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
         let replies = cluster.clone().route_pipeline(pipeline, 0, 3, route).await;
         let replies = replies.and_then(|mut replies| {
@@ -247,6 +250,7 @@ impl RedisClient {
             }
             Ok(redis::from_redis_value(Value::Array(replies).extract_error()?)?)
         });
+
         let (page, info, nodes): (_, _, String) =
             replies.map_err(|error| self.failed(&shared, &error))?;
         let is_primary = super::topology::primaries(&nodes)
@@ -373,6 +377,7 @@ impl RedisClient {
         if let Some(shared) = inner.current() {
             return Ok(shared);
         }
+
         let world = &*inner.context.world;
         if let Some((until, fault)) = &*last_failure
             && world.mono() < *until
@@ -380,6 +385,7 @@ impl RedisClient {
             return Err(fault.clone());
         }
         *last_failure = None;
+
         let number = inner.connections.fetch_add(1, Ordering::Relaxed);
         match self.connect_with_retries(number).await {
             Ok((connection, primary)) => {
@@ -405,6 +411,7 @@ impl RedisClient {
             if outcome.is_err() {
                 self.0.sentinels.iter().for_each(|sentinels| sentinels.turn_to_next());
             }
+
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
             let delay = backoff.fail();
             if !is_transient
@@ -463,6 +470,7 @@ impl RedisClient {
         if self.0.current().is_none_or(|current| current.number != number) {
             return;
         }
+
         let client = self.clone();
         let replacing = async move {
             let inner = &*client.0;
@@ -515,6 +523,7 @@ impl RedisClientInner {
             let cluster = self.target.cluster(seed, response_timeout)?;
             return Ok((Connection::Cluster(cluster.get_async_generic_connection().await?), None));
         }
+
         let client = self.target.client(primary.as_ref())?;
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
@@ -534,6 +543,7 @@ impl RedisClientInner {
                 })
             }
         };
+
         let connected =
             match client.get_multiplexed_async_connection_with_config(&push_config).await {
                 // Servers before Redis 6 reject RESP3 with differing errors.
@@ -545,6 +555,7 @@ impl RedisClientInner {
                 }
                 outcome => outcome,
             };
+
         let mut connection = connected?;
         // A server accepts connections while it is still loading its data.
         match redis::cmd("PING").exec_async(&mut connection).await {

@@ -32,6 +32,7 @@ impl KnownNodes {
                 RedisResult::Ok((address, nodes_of(slots)))
             })
         };
+
         let ((address, nodes), _) = select_ok(candidates.into_iter().map(ask)).await?;
         *nodes_seen() = nodes;
         Ok(address)

@@ -56,6 +56,7 @@ impl RedisConfiguration {
             let why = "name the keys: those of a Redis Cluster cannot be listed".to_owned();
             return Err(outrigger_keyspace::StoreFault::Unavailable(why).into());
         }
+
         let mut cursor = "0".to_owned();
         let mut keys = Vec::new();
         let mut run = None;
@@ -64,6 +65,7 @@ impl RedisConfiguration {
             scan.arg(&cursor).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
             let super::client::ScanPage { cursor: next, keys: mut page, run: current_run, .. } =
                 self.client.scan(0, &scan).await?;
+
             // A cursor is valid only for the process that has given it out.
             if run.replace(current_run.clone()).is_some_and(|earlier| earlier != current_run) {
                 cursor = "0".to_owned();
@@ -71,6 +73,7 @@ impl RedisConfiguration {
                 run = None;
                 continue;
             }
+
             keys.append(&mut page);
             if keys.len() > KEYS_MAX {
                 return Err(GetError::AnswerTooLarge);
@@ -86,6 +89,7 @@ impl RedisConfiguration {
         if keys.len() > limits::KEYS_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
+
         let listed = if keys.is_empty() { self.keys().await? } else { Vec::new() };
         let keys = if keys.is_empty() { &listed } else { keys };
         let reading = stream::iter(0..keys.len()).map(|at| async move {
@@ -127,6 +131,7 @@ impl RedisConfiguration {
                 "configuration changes are received at once only if notify-keyspace-events has {NOTIFICATIONS}"
             );
         }
+
         let prefix = format!("__keyspace@{}__:", self.client.database());
         let switched = self.client.switched();
         let (mut sink, stream) = self.client.pubsub().await?.split();
@@ -138,6 +143,7 @@ impl RedisConfiguration {
             sink.subscribe(&channels[..]).await
         };
         subscribed.map_err(|error| self.client.explain(&error))?;
+
         let now = self.world.mono();
         Ok(KeyspaceListener {
             sink,
@@ -205,6 +211,7 @@ impl KeyspaceListener {
                 "notify-keyspace-events lacked flags of {NOTIFICATIONS}, which are set again"
             );
         }
+
         let now = world.mono();
         self.check_at = now.plus(CHECK_INTERVAL);
         let is_due = was_off || self.scan_at.is_none_or(|at| at <= now);

@@ -124,6 +124,7 @@ impl ConnectionLike for ClusterNode {
         if !UNREPEATABLE.iter().any(|name| has_name(command, name)) {
             return self.send(command);
         }
+
         Box::pin(async move {
             match self.closed() {
                 // Nothing was sent, so the driver may reconnect and retry.

@@ -101,6 +101,7 @@ impl RedisFault {
             }
             None => CommandEffect::Nothing,
         };
+
         let place = target.place();
         let describe = describe(target, error, code.as_deref(), &text);
         let transient = match code.as_deref() {
@@ -118,6 +119,7 @@ impl RedisFault {
                     && !permanent.iter().any(|part| text.contains(part))
             }
         };
+
         Self {
             message: format!("Redis at {place} {describe} {}", target.origin),
             code,
@@ -143,6 +145,7 @@ fn describe(target: &RedisTarget, error: &RedisError, code: Option<&str>, text: 
     if error.kind() == ErrorKind::AuthenticationFailed || code == Some("WRONGPASS") {
         return "refuses the login: check redisUsername and redisPassword".to_owned();
     }
+
     let description = match code {
         Some("NOAUTH") => "asks for a password: set redisPassword",
         Some("READONLY") => {

@@ -102,6 +102,7 @@ impl Streams {
                 _ => Err(settings.malformed(name, "a time, such as 60s")),
             },
         };
+
         let claim_interval = time("redeliverInterval", Duration::from_secs(15))?;
         let claim_after = time("processingTimeout", Duration::from_secs(60))?;
         let depth =
@@ -134,6 +135,7 @@ impl Streams {
             add.arg("MINID").arg("~").arg(self.context.world.wall().0.saturating_sub(ttl));
         }
         add.arg("*").arg("data").arg(&message.data[..]);
+
         let mut metadata = Cow::Borrowed(&message.metadata);
         if let Some(fields) = message.metadata.get(ORIGINAL) {
             metadata.to_mut().remove(ORIGINAL);
@@ -144,6 +146,7 @@ impl Streams {
         {
             add.arg("metadata").arg(metadata);
         }
+
         if let Some(expires) = message.expires_at {
             add.arg("expires").arg(expires.0);
         }
@@ -207,6 +210,7 @@ impl ExternalBroker for Streams {
                     return Err(refused(fault));
                 }
             }
+
             let switched = self.client.switched();
             let connection = self.client.dedicated(BLOCK).await.map_err(refused)?;
             // Claim the entries of departed members immediately.
@@ -217,6 +221,7 @@ impl ExternalBroker for Streams {
                 claim_at: Mono(0),
                 check_at: Mono(0),
             };
+
             let system = format!("{}/{}", self.client.place(), self.client.database());
             let source = Source { system, topic: topic.to_owned(), group: group.to_owned() };
             Ok(Arc::new(StreamReader {
@@ -315,6 +320,7 @@ impl StreamReader {
             read.arg("BLOCK").arg(BLOCK.as_millis().to_string());
         }
         read.arg("STREAMS").arg(&self.topic).arg(from);
+
         let entries = match self.query(connection, &read).await? {
             Value::Map(streams) => streams.into_iter().next().map(|(_, entries)| entries),
             // RESP2 replies with an array.
@@ -339,6 +345,7 @@ impl StreamReader {
             let mut claim = cmd("XAUTOCLAIM");
             claim.arg(&self.topic).arg(&self.group).arg(&self.name);
             claim.arg(after.as_millis().to_string()).arg(from).arg("COUNT").arg(max);
+
             // The reply has the next cursor, the entries, and on newer servers the ids of deleted entries.
             let reply: RedisResult<Vec<Value>> = claim.query_async(connection).await;
             let reply = match reply {
@@ -349,9 +356,11 @@ impl StreamReader {
                 }
                 Err(error) => return Err(self.client.explain(&error)),
             };
+
             let mut reply = reply.into_iter();
             let next = reply.next().and_then(|next| String::from_redis_value(next).ok());
             let mut claimed = Entries::of(reply.next()).messages;
+
             // A claim also takes this consumer's own idle entries. The subscription recognises those only until they are
             // acknowledged, which happens on another connection and can overtake this reply.
             claimed.retain(|entry| !self.just_settled.lock().contains(&entry.receipt));
@@ -384,6 +393,7 @@ impl StreamReader {
                     overdue.push(id.clone());
                 }
             }
+
             for ids in overdue.chunks(max.max(1)) {
                 let mut claim = cmd("XCLAIM");
                 claim.arg(&self.topic).arg(&self.group).arg(&self.name);
@@ -394,6 +404,7 @@ impl StreamReader {
                     return Ok(claimed);
                 }
             }
+
             if pending.len() != BATCH_MAX {
                 return Ok(Vec::new());
             }
@@ -549,6 +560,7 @@ impl Reader for StreamReader {
                     within(&*self.world, due, self.query::<Value>(&mut connection, &remove)).await,
                 );
             }
+
             // That removal never runs if the read stays blocked.
             let source = Script::new(REMOVE);
             let mut remove = source.key(&self.topic);
@@ -628,6 +640,7 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
             (serde_json::to_vec(&as_text).ok()?, Some("the entry has no field `data`".to_owned()))
         }
     };
+
     let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));
     let expires = fields.get("expires").and_then(|at| std::str::from_utf8(at).ok()?.parse().ok());
     fields.retain(|name, _| !OWN_FIELDS.contains(&&**name));

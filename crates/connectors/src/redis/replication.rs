@@ -43,6 +43,7 @@ impl ReplicatedWrites {
         let due = Deadline::after(&*self.world, WAIT_MAX);
         let mut routes: Vec<Route> = keys.map(|key| self.client.route(key)).collect();
         routes.dedup();
+
         let _turn = self.turn.lock().await;
         let mut trouble = None;
         for route in routes {
@@ -56,6 +57,7 @@ impl ReplicatedWrites {
                 Err(fault) => return Err(fault.after_write()),
             }
         }
+
         let was_behind = self.is_behind.swap(trouble.is_some(), Ordering::Relaxed);
         if !was_behind && let Some(trouble) = trouble {
             tracing::warn!(

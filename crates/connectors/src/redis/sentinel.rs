@@ -108,6 +108,7 @@ impl SentinelsInner {
         let Sentinel { address: at, connection } = &mut *self.current.lock().await;
         let count = self.addresses.borrow().len();
         let mut failure = RedisError::from((ErrorKind::EmptySentinelList, "no sentinel"));
+
         // A kept connection may be broken although its sentinel is well.
         for _ in 0..count + usize::from(connection.is_some()) {
             let kept = connection.take();
@@ -115,6 +116,7 @@ impl SentinelsInner {
             if kept.is_none() {
                 *at = self.after(&from);
             }
+
             match self.in_time(self.ask_one(&from, kept)).await {
                 Ok((address, used)) => {
                     *at = from;
@@ -151,6 +153,7 @@ impl SentinelsInner {
                 others.sort_by_key(|entry| {
                     entry.get("flags").is_some_and(|flags| flags.contains("down"))
                 });
+
                 let others: Vec<Address> =
                     others.iter().filter_map(announced_address).take(DISCOVERED_MAX).collect();
                 let mut addresses = self.target.addresses.clone();
@@ -184,6 +187,7 @@ impl SentinelsInner {
         };
         let mut ask = cmd("SENTINEL");
         ask.arg("GET-MASTER-ADDR-BY-NAME").arg(&self.master);
+
         let address: Option<Address> = ask.query_async(&mut connection).await?;
         let unknown = (ErrorKind::MasterNameNotFoundBySentinel, "no such primary");
         Ok((address.ok_or(unknown)?, connection))
@@ -211,6 +215,7 @@ impl SentinelsInner {
                 events.subscribe(&EVENTS[..]).await?;
                 Ok(events.into_on_message())
             };
+
             let mut events = self.in_time(subscribing).await.ok();
             while self.ask().await.is_ok()
                 && self.current.lock().await.address == at

@@ -198,6 +198,7 @@ impl RedisState {
         }
         let mut reading = pipe();
         reading.cmd("JSON.GET").arg(key).cmd("PTTL").arg(key);
+
         let (stored, ttl): (Option<Vec<u8>>, i64) = match self.client.read_all(&reading).await {
             Err(fault) if fault.code().is_some() => {
                 let kind: String = self.client.read(cmd("TYPE").arg(key)).await?;
@@ -207,6 +208,7 @@ impl RedisState {
             }
             reply => reply?,
         };
+
         let document = stored.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
         Ok(document.map(|Document { data, version }| {
             let etag = version.map(|version| version.to_string()).unwrap_or_default();
@@ -232,6 +234,7 @@ impl RedisState {
         if changes.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
+
         let is_malformed = |etag: &&str| !etag.bytes().all(|byte| byte.is_ascii_digit());
         for change in &changes {
             if let Some(etag) = change.etag().filter(is_malformed) {
@@ -240,6 +243,7 @@ impl RedisState {
                 return Err(ApplyError::EtagMalformed { key, etag });
             }
         }
+
         if due.expired(self.world.mono()) {
             return Err(ApplyError::TooLate);
         }
@@ -265,6 +269,7 @@ impl RedisState {
             }
             outcome => outcome??,
         }
+
         if is_strong {
             self.replicated.confirm(changes.iter().map(Change::key)).await?;
         }
@@ -289,6 +294,7 @@ impl RedisState {
         if scanned.is_of_another {
             scanned = self.client.scan(slot, &scan).await.map_err(RedisFault::for_read)?;
         }
+
         let ScanPage { cursor, keys, run, nodes, is_of_another } = scanned;
         let topology = topology::fingerprint(&nodes);
         if after.next().is_some_and(|earlier| earlier != topology) {
@@ -300,6 +306,7 @@ impl RedisState {
             let why = "Redis has restarted or failed over since the page before".to_owned();
             return Err(GetError::Refused(Refusal::interrupted(why)));
         }
+
         let later = topology::primaries(&nodes)
             .map(|node| node.first_slot)
             .filter(|first_slot| *first_slot > slot);
@@ -502,9 +509,11 @@ async fn apply_together(
         run.arg(&set.data[..]).key(guard.map(|(key, _)| key)).arg(guard.map(|(_, etag)| etag));
         failed = client.run(&SET, &run).await?;
     }
+
     if failed < 0 {
         failed = client.run(&APPLY, &script(changes, guard)).await?;
     }
+
     let mut keys = guard.map(|(key, _)| key).into_iter().chain(changes.iter().map(Change::key));
     let failed_key = usize::try_from(failed - 1).ok().and_then(|index| keys.nth(index));
     Ok(failed_key.map_or(Ok(()), |key| Err(ApplyError::EtagMismatch { key: key.to_owned() })))
@@ -529,6 +538,7 @@ fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
         let is_own = changes.iter().all(|change| StoredKey::parse(change.key()).is_of_shards());
         run.key(key).arg(if is_own { "force" } else { "check" }).arg(etag).arg("").arg(0).arg(0);
     }
+
     for change in changes {
         let wanted = match (change.etag(), change.concurrency()) {
             (Some(etag), _) => etag,

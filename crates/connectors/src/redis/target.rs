@@ -69,6 +69,7 @@ impl RedisTarget {
             _ => Kind::Single,
         };
         crate::install_crypto_provider();
+
         let tls = match (settings.switch("enableTLS")?, settings.switch("insecureSkipTLSVerify")?) {
             (Some(true), Some(true)) => Some(TlsMode::Insecure),
             (Some(true), _) => Some(TlsMode::Secure),
@@ -83,6 +84,7 @@ impl RedisTarget {
                 "clientCert and clientKey have an effect only together, and with enableTLS {origin}"
             );
         }
+
         let duration =
             |name, default| Ok::<_, Issue>(time(settings, name)?.flatten().unwrap_or(default));
         let target = Self {
@@ -173,6 +175,7 @@ impl RedisTarget {
         if let Some(user) = &self.user {
             builder = builder.username(user);
         }
+
         if let Some(password) = &self.password {
             builder = builder.password(password);
         }

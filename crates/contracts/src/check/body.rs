@@ -60,6 +60,7 @@ impl<'a> BodyRule<'a> {
             }
             Some((_, schema)) => Expected::Json(*schema),
         };
+
         let rule = Self { values, is_required: request.requires_body, expected };
         match (text(header::CONTENT_LENGTH).parse::<u64>(), &rule.expected) {
             (Ok(0), _) => rule.check(b"").map(|()| Self { expected: Expected::Anything, ..rule }),

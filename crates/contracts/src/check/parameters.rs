@@ -45,6 +45,7 @@ impl<'a> Sent<'a> {
                 .map(|line| String::from_utf8_lossy(line.as_bytes()))
                 .collect()
         };
+
         let pair = |text: &str| {
             let (name, value) = text.split_once('=').unwrap_or((text, ""));
             let name = decoded(name);
@@ -82,12 +83,14 @@ impl<'a> Sent<'a> {
         {
             return Ok(());
         }
+
         let schemas = &values.schemas;
         let parts = parameter.schema.map(|id| schemas.parts(&schemas.all[id])).unwrap_or_default();
         let shape = Shape { schemas, parts };
         if location == "querystring" {
             return self.check_whole_query(parameter, &shape, values);
         }
+
         let is_spread = matches!(style.as_str(), "form" | "cookie")
             && parameter.explodes
             && shape.allows("object");
@@ -108,6 +111,7 @@ impl<'a> Sent<'a> {
                 Ok(())
             };
         }
+
         let (Some(id), place) = (parameter.schema, parameter.place()) else { return Ok(()) };
         let (own, members): (Vec<_>, Vec<_>) =
             pairs.iter().partition(|(key, _)| key == name && !is_member(name));
@@ -119,12 +123,14 @@ impl<'a> Sent<'a> {
             let check = |text| check_content(parameter, id, &plain(parameter, text), values);
             return texts.try_for_each(check);
         }
+
         let members: Vec<_> = members
             .iter()
             .map(|(key, text)| {
                 (bracketed(key).unwrap_or_else(|| key.clone()), plain(parameter, text))
             })
             .collect();
+
         // No standard says how deeper levels are written.
         if !members.is_empty() && !members.iter().any(|(key, _)| key.contains('[')) {
             let is_list = shape.allows("array") && !shape.allows("object");
@@ -137,6 +143,7 @@ impl<'a> Sent<'a> {
                 }]
             })?;
         }
+
         let texts: Vec<_> = texts.collect();
         // Apps differ in which of several values they take, so each has to fit.
         let together = if shape.allows("array") { texts.len().max(1) } else { 1 };
@@ -211,6 +218,7 @@ fn splittings<'a>(
         plain(parameter, if parameter.location == "header" { text.trim() } else { text })
     };
     let mut splittings = Vec::new();
+
     // A space cannot be sent plain.
     let is_space = separator == " ";
     if is_space || !texts().any(|text| text.contains(separator)) {
@@ -220,6 +228,7 @@ fn splittings<'a>(
         }
         splittings.push(items);
     }
+
     if !is_space {
         splittings.push(texts().flat_map(|text| text.split(separator)).map(item).collect());
     }
@@ -284,6 +293,7 @@ impl Shape<'_> {
         members
             .iter()
             .for_each(|(name, text)| grouped.entry(name).or_default().push(text.as_ref()));
+
         let members = grouped.into_iter().map(|(name, texts)| {
             let shape = self.inner(|schema| {
                 schema["properties"].get(name).unwrap_or(&schema["additionalProperties"])
@@ -309,6 +319,7 @@ impl Shape<'_> {
             "pipeDelimited" => ("", "|"),
             _ => ("", ","),
         };
+
         let is_encoded_whole = |text: &&str| !text.starts_with(start);
         // A client that encodes a whole value also encodes the `;` and `=` before it.
         let texts: Vec<Cow<'_, str>> = texts
@@ -321,6 +332,7 @@ impl Shape<'_> {
                 }
             })
             .collect();
+
         let texts: Vec<_> =
             texts.iter().map(|text| text.strip_prefix(start)).collect::<Option<_>>()?;
         let splittings = if !explodes || matches!(parameter.location.as_str(), "path" | "header") {
@@ -333,6 +345,7 @@ impl Shape<'_> {
         } else {
             vec![texts.iter().map(|text| plain(parameter, text)).collect()]
         };
+
         let mut readings = Vec::new();
         for pieces in splittings {
             if self.allows("array") {
@@ -353,6 +366,7 @@ impl Shape<'_> {
                 readings.extend(members.map(|members| self.object(&members, typed)));
             }
         }
+
         if let [only] = texts[..] {
             readings.push(self.scalar(&plain(parameter, only), typed));
         }

@@ -115,6 +115,7 @@ impl Reader<'_> {
         if let Some(code) = (1..=octal_digits).rev().find_map(|length| self.number(length, 8)) {
             return char::from_u32(code).map(literal);
         }
+
         let next = self.character()?;
         Some(match next {
             'p' | 'P' | 'u' | 'x' if self.skip("{") => format!("\\{next}{}", self.braces()?),
@@ -142,6 +143,7 @@ impl Reader<'_> {
         if self.skip("]") {
             return Some(if is_negated { r"[\s\S]" } else { r"[^\s\S]" }.to_owned());
         }
+
         let mut out = if is_negated { "[^" } else { "[" }.to_owned();
         while !self.skip("]") {
             let first = self.member()?;

@@ -41,6 +41,7 @@ impl Routes {
                         .map(|text| decoded(text).into())
                         .collect()
                 };
+
                 routes.push(Route {
                     segments: path.split('/').map(texts).collect(),
                     names: path
@@ -54,6 +55,7 @@ impl Routes {
                 });
             }
         }
+
         routes.sort_by_cached_key(|route| {
             let ranks =
                 route.segments.iter().map(|texts| (texts.len() > 1, Reverse(texts.concat().len())));
@@ -84,6 +86,7 @@ impl Routes {
                 return Ok((route.operation, route.variables(path, &values)));
             }
         }
+
         if allowed.is_empty() {
             return Err(Violation::new(StatusCode::NOT_FOUND, "path", "the API has no such path"));
         }

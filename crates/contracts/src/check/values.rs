@@ -34,16 +34,19 @@ impl Values {
             schemas.all.extend_from_slice(&added);
             all.extend(added);
         }
+
         let references = (0..all.len()).map(|id| (id.to_string(), reference(id)));
         let mut root = json!({"properties": references.collect::<Value>()});
         root["$defs"] =
             all.into_iter().enumerate().map(|(id, schema)| (id.to_string(), schema)).collect();
+
         let below = |bits: i32| {
             move |number: &Number| match number.as_i128() {
                 Some(whole) => (-(1 << bits)..1 << bits).contains(&whole),
                 None => number.as_f64().is_some_and(|float| float.abs() < 2_f64.powi(bits)),
             }
         };
+
         let options = jsonschema::options()
             .with_draft(Draft::Draft202012)
             .offline()
@@ -70,6 +73,7 @@ impl Values {
         if self.validator.is_valid(&named) {
             return Ok(());
         }
+
         let mut place = place.to_owned();
         for _ in 0..CHOICES_MAX {
             let Err(error) = self.validator.validate(&named) else { break };
@@ -84,6 +88,7 @@ impl Values {
                         .map_or_else(|| format!(".{name}"), |position| format!("[{position}]"));
                 }
             }
+
             let choices = match error.kind() {
                 Kind::Not { schema } if schema["examples"].is_array() => list(&schema["examples"]),
                 Kind::Required { property: Value::String(name) } => {
@@ -91,6 +96,7 @@ impl Values {
                 }
                 _ => return Err(Violation::bad(&place, error.masked_with("it"))),
             };
+
             // If only one alternative has the right type, its error says more than that none fits.
             let mut near = choices.iter().filter(|choice| self.may_have_type(choice, value));
             let (Some(only), None) = (near.next().and_then(Schemas::id), near.next()) else {
@@ -100,6 +106,7 @@ impl Values {
             let value = named.pointer_mut(&path).map(Value::take).unwrap_or_default();
             named = Value::from_iter([(only.to_string(), value)]);
         }
+
         Err(Violation::bad(
             &place,
             "it fits none of its alternatives, or several where only one may",
@@ -142,6 +149,7 @@ fn for_requests(schema: &mut Value, schemas: &Schemas, outer: &BTreeSet<String>)
             read_only.insert(name.clone());
         }
     }
+
     let names: BTreeSet<_> = list(&schema["required"]).iter().filter_map(Value::as_str).collect();
     let required: Vec<Value> =
         names.into_iter().filter(|name| !read_only.contains(*name)).map(Into::into).collect();
@@ -156,6 +164,7 @@ fn for_requests(schema: &mut Value, schemas: &Schemas, outer: &BTreeSet<String>)
             keywords.insert("required".to_owned(), required.into());
         }
     }
+
     for (keyword, inner) in children(schema) {
         match keyword {
             "allOf" | "anyOf" | "oneOf" => for_requests(inner, schemas, &read_only),

@@ -40,6 +40,7 @@ pub(super) fn of<'a>(schemas: &'a Schemas, start: &[&'a Value]) -> Option<Vec<Al
                 choices.extend([list(&part["anyOf"]), list(&part["oneOf"])]);
             }
         }
+
         // A subtype that includes its parent has already made the parent's choice among the subtypes.
         choices.retain(|all| {
             !all.is_empty()
@@ -51,6 +52,7 @@ pub(super) fn of<'a>(schemas: &'a Schemas, start: &[&'a Value]) -> Option<Vec<Al
         {
             return None;
         }
+
         match choice {
             Some(all) => open.extend(
                 all.iter().rev().map(|choice| (one.clone(), vec![choice], choices.clone())),
@@ -82,6 +84,7 @@ impl<'a> Alternative<'a> {
         for (name, member) in part["properties"].as_object().into_iter().flatten() {
             self.members.entry(name).or_default().push(member);
         }
+
         for listed in [part.get("enum").map(list), part.get("const").map(std::slice::from_ref)]
             .into_iter()
             .flatten()

@@ -113,6 +113,7 @@ impl<'a> Graph<'a> {
                 return Err(Cause::TooManyToCompare);
             }
         }
+
         let mut users = vec![Vec::new(); self.nodes.len()];
         for (outer, node) in self.nodes.iter().enumerate() {
             for (_, inner) in node.iter().flatten().flat_map(|candidate| &candidate.inner) {
@@ -120,6 +121,7 @@ impl<'a> Graph<'a> {
             }
         }
         self.verdicts = vec![None; self.nodes.len()];
+
         let mut todo: Vec<_> = (0..self.nodes.len()).collect();
         while let Some(node) = todo.pop() {
             let verdict = self.chosen(node).filter_map(|candidate| self.verdict(candidate)).max();
@@ -162,6 +164,7 @@ impl<'a> Graph<'a> {
                     }
                 }
             }
+
             faults.sort_by_key(|fault| Reverse(fault.verdict));
             faults.truncate(FAULTS_MAX);
             if faults
@@ -194,6 +197,7 @@ impl<'a> Graph<'a> {
             return vec![fault(Verdict::Undecided, message)];
         };
         self.work += writers.len() * readers.len();
+
         let mut needs = Vec::new();
         let mut lost = Vec::new();
         for kind in KINDS {
@@ -209,12 +213,14 @@ impl<'a> Graph<'a> {
                 }
                 continue;
             }
+
             for (writer, partner) in writers.iter().zip(partners(&writers, &readers, kind)) {
                 // Nearly any object fits one whose members are all optional, but a client would lose what it does not name.
                 let names_all = |reader: &Alternative<'_>| {
                     kind != "object"
                         || writer.members.keys().all(|name| reader.members.contains_key(name))
                 };
+
                 // With a discriminator, the name of a subtype is on the wire, so no other can stand in for it.
                 let is_named = kind == "object"
                     && !writer.all("discriminator").is_empty()
@@ -227,6 +233,7 @@ impl<'a> Graph<'a> {
                     let message = way.say("an alternative was removed", "it has a new alternative");
                     candidates = fault(Verdict::Breaking, message.to_owned());
                 }
+
                 for index in partner.into_iter().chain(others) {
                     let Fit { faults, inner, .. } =
                         Fit::of(self.schemas, [writer, readers[index]], &readers, kind, way);
@@ -238,6 +245,7 @@ impl<'a> Graph<'a> {
                         candidates.push(Candidate { faults, inner: inner.collect() });
                     }
                 }
+
                 if !candidates
                     .iter()
                     .any(|candidate| candidate.faults.is_empty() && candidate.inner.is_empty())
@@ -246,6 +254,7 @@ impl<'a> Graph<'a> {
                 }
             }
         }
+
         if !lost.is_empty() {
             let message =
                 format!("it can {} be {}", way.say("no longer", "now"), lost.join(" or "));
@@ -270,6 +279,7 @@ fn partners(
     if kind == "object" {
         all.sort_by_cached_key(|(one, other)| Reverse(writers[*one].likeness(readers[*other])));
     }
+
     let mut partners = vec![None; writers.len()];
     let mut taken = HashSet::new();
     for (one, other) in all {

@@ -65,6 +65,7 @@ impl<'a, 'b> Fit<'a, 'b> {
             }
             _ => return fit,
         }
+
         if !matches!(kind, "object" | "array") {
             fit.implied("format", Breaking, |one, other| {
                 one == other || WIDER.iter().any(|(narrow, wide)| one == narrow && other == wide)
@@ -158,6 +159,7 @@ impl<'a, 'b> Fit<'a, 'b> {
                             || (is_spelled && texts.contains(&*one.to_string()))
                     }
                 };
+
                 let lost: Vec<_> = written
                     .iter()
                     .filter(|value| kind_of(value) == kind && !is_read(value))
@@ -192,6 +194,7 @@ impl<'a, 'b> Fit<'a, 'b> {
                 });
                 all.max_by(compare)
             });
+
             let show = |(value, index): (&Value, usize)| format!("{} {value}", keywords[index]);
             match (written, read) {
                 // No count is below zero.
@@ -214,6 +217,7 @@ impl<'a, 'b> Fit<'a, 'b> {
         for keyword in ["items", "contains", "unevaluatedItems"] {
             self.nested(keyword, "[]");
         }
+
         let prefixes = [self.writer, self.reader].map(|side| side.all("prefixItems"));
         for index in
             0..prefixes.iter().flatten().map(|prefix| list(prefix).len()).max().unwrap_or(0)
@@ -271,6 +275,7 @@ impl<'a, 'b> Fit<'a, 'b> {
             let is_sent = (is_promised || !written.is_empty())
                 && !is_marked(&written, hidden)
                 && !written.iter().any(|schema| **schema == false);
+
             // An old client cannot rely on a member that was never described, or whose end was announced.
             let is_spared = !way.old_writes
                 && written.is_empty()
@@ -278,6 +283,7 @@ impl<'a, 'b> Fit<'a, 'b> {
             if is_marked(&read, hidden) {
                 continue;
             }
+
             if needed.contains(name) && !is_promised && !is_spared {
                 self.fault(
                     Breaking,
@@ -285,6 +291,7 @@ impl<'a, 'b> Fit<'a, 'b> {
                     way.say("it is now required", "it is no longer always sent"),
                 );
             }
+
             if is_sent && read.iter().any(|schema| **schema == false) {
                 self.fault(
                     Breaking,

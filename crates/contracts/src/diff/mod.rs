@@ -59,10 +59,12 @@ pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, DocumentError> {
             Template::new(&operation.path).texts.join("{}"),
         )
     };
+
     let mut successors = HashMap::<_, Vec<_>>::new();
     for operation in &new {
         successors.entry(key(operation)).or_default().push(operation);
     }
+
     let graph = Graph::new(&schemas);
     let mut comparison =
         Comparison { graph, operation: String::new(), changes: Vec::new(), roots: Vec::new() };
@@ -83,6 +85,7 @@ pub fn diff(old: &Path, new: &Path) -> Result<Vec<Change>, DocumentError> {
             (None, None) => {}
         }
     }
+
     comparison.graph.solve()?;
     for (operation, place, node) in std::mem::take(&mut comparison.roots) {
         comparison.operation = operation;
@@ -126,6 +129,7 @@ impl Comparison<'_> {
             let had = if had.is_empty() { "no credentials" } else { &had };
             self.breaks("security", &format!("a request with {had} is no longer let in"));
         }
+
         let way = Way { is_request: true, old_writes: !old.is_webhook, is_text: false };
         self.messages("", [&old.request, &new.request], [&old.path, &new.path], way);
         let way = Way { is_request: false, old_writes: old.is_webhook, is_text: false };
@@ -154,6 +158,7 @@ impl Comparison<'_> {
                 .position(|name| parameter.location == "path" && *name == parameter.name);
             position.ok_or_else(|| parameter.place())
         };
+
         let written: HashMap<_, _> = writer
             .parameters
             .iter()
@@ -169,6 +174,7 @@ impl Comparison<'_> {
             {
                 self.breaks(&place, required);
             }
+
             let Some(written) = written else { continue };
             if self.graph.spelling(written) != self.graph.spelling(read)
                 && self.graph.spelling(written).is_some()
@@ -181,11 +187,13 @@ impl Comparison<'_> {
                 None => self.schemas(&place, way.order([written.schema, read.schema]), way),
             }
         }
+
         let place = format!("{prefix}body");
         let [old, new] = both;
         if reader.requires_body && !writer.requires_body {
             self.breaks(&place, required);
         }
+
         for (name, before) in &old.content {
             // A client that takes a range of media types also takes one within it, and `+json` is JSON.
             let range = name.replace("application/json", "application/*json");

@@ -43,6 +43,7 @@ fn a_misspelt_constraint_is_refused() {
         assert!(error.contains(&format!("write {meant},")), "{error}");
         assert_eq!(diff(&path, &path).unwrap(), []);
     }
+
     let parameter =
         "openapi: 3.1.0\npaths: {/: {get: {parameters: [{in: query, name: a, requird: true}]}}}";
     assert!(load(parameter).unwrap_err().contains("write required,"));

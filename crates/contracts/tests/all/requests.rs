@@ -16,6 +16,7 @@ paths:
   /own: {servers: [{url: /}], get: {}}",
     )
     .unwrap();
+
     for (request, expected) in [
         ("GET /v1/orders/7", "ok"),
         ("HEAD /v2/orders/7", "ok"),

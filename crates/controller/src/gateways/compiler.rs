@@ -92,6 +92,7 @@ impl Compiler {
         if !documents.iter().flat_map(GatewayResource::files).all(|file| is_given(file)) {
             return Err(Mistake::ForeignFile);
         }
+
         let documents = Vec::from_iter(&documents);
         let unused = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let table = Table::compile(&documents, unused, &self.context, None).map_err(|failure| {

@@ -99,10 +99,12 @@ impl Gateways {
                 }
             };
             idle_compiler = Some(compiler);
+
             // The plan has taken each object that was not watched yet for missing.
             if watches.add_referred(&context, &plan.referred) {
                 continue;
             }
+
             watches.retain_referred(&plan.referred);
             self.publish(plan.files);
             writes.send_replace(Arc::new(plan.writes));

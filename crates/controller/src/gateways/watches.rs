@@ -35,6 +35,7 @@ impl Watches {
         kinds.extend([GATEWAY, HTTP_ROUTE, GRPC_ROUTE, GRANT, BACKEND_TLS].map(whole));
         kinds.extend([NAMESPACE, SERVICE, BUDGET, ENDPOINT].map(trimmed));
         kinds.extend(WORKLOADS.into_iter().zip(context.workloads.clone()));
+
         let copies = Selection {
             namespace: Some(context.settings.namespace.clone()),
             labels: Some(COPY_LABEL.to_owned()),
@@ -56,6 +57,7 @@ impl Watches {
             objects
                 .extend(watched.all().into_iter().map(|object| (Key::of(kind, &object), object)));
         }
+
         let served = objects
             .keys()
             .filter(|key| key.kind == NAMESPACE && self.namespaces.is_served(&key.name));

@@ -24,6 +24,7 @@ pub(super) async fn run(context: Arc<Context>, mut planned: watch::Receiver<Arc<
             }
             let Err(error) = Box::pin(send(&context.api, write)).await else { continue };
             has_failed = true;
+
             // These two only say that the plan is outdated, and the watches bring the next.
             if error.is_conflict() || error.is_not_found() {
                 continue;
@@ -34,6 +35,7 @@ pub(super) async fn run(context: Arc<Context>, mut planned: watch::Receiver<Arc<
                 status::event(&context, gateway, EventType::Warning, "WriteFailed", &message).await;
             }
         }
+
         tokio::select! {
             Ok(()) = planned.changed() => {}
             Ok(()) = leader.changed() => {}

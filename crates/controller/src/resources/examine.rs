@@ -81,6 +81,7 @@ impl ExaminedDocument {
             None => examined.scopes = legible_scopes(document).unwrap_or_default(),
         }
         issues.extend(ineffective_protections(&resources));
+
         let messages = |severity| -> Vec<String> {
             let of_severity = issues.iter().filter(|issue| issue.severity == severity);
             of_severity
@@ -93,6 +94,7 @@ impl ExaminedDocument {
         if examined.secrets.len() > SECRETS_MAX {
             examined.errors.push(format!("it refers to more than {SECRETS_MAX} Secrets"));
         }
+
         if let Some(name) = examined.secrets.keys().find(|name| !is_name(name)) {
             examined.errors.push(format!("{name:?} cannot be the name of a Secret. For another secret store, set auth.secretStore."));
         }
@@ -148,6 +150,7 @@ impl ExaminedDocument {
             }
             _ => {}
         }
+
         for [store, name, key] in references.into_inner() {
             if store == SECRET_STORE {
                 self.secrets.entry(name).or_default().insert(key);

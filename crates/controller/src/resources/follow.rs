@@ -33,17 +33,20 @@ pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
             follower.kinds.insert(kind, context.api.watch(kind, selection));
         }
     }
+
     for (kind, watched) in &follower.kinds {
         if *kind != SUBSCRIPTION {
             watched.synced().await;
         }
     }
+
     // To list Subscriptions, the API server may need a ready replica for their conversion.
     resources.listed.notify_one();
     follower.kinds[&SUBSCRIPTION].synced().await;
     let mut namespaces = context.namespaces.clone();
     let mut files = gateways.files();
     files.mark_changed();
+
     let mut of_gateways = Vec::new();
     loop {
         if files.has_changed().unwrap_or(false) {
@@ -55,6 +58,7 @@ pub(super) async fn run(resources: Arc<Resources>, gateways: Arc<Gateways>) {
             }
         }
         follower.watches().into_iter().for_each(Watched::mark_seen);
+
         let (standings, skipped) = follower.scan(&resources).await;
         publish(&resources, standings, &of_gateways, skipped);
         tokio::select! {
@@ -80,6 +84,7 @@ fn publish(
     for (namespace, entry) in of_gateways {
         entries.entry(namespace.clone()).or_default().push(Arc::clone(entry));
     }
+
     let present = resources.views.borrow().clone();
     let is_first = present.is_none();
     let next = present.unwrap_or_default().next(entries, skipped);
@@ -123,6 +128,7 @@ impl Follower {
                     // Reading thousands of documents must not hold up the webhooks.
                     tokio::task::yield_now().await;
                 }
+
                 let secrets = read_secrets(
                     &context.api,
                     &mut self.secrets,
@@ -134,6 +140,7 @@ impl Follower {
                 self.tracked.insert(uid.to_owned(), tracked);
             }
         }
+
         self.secrets.retain(|_, namespace, name| {
             secrets_in_use.get(namespace).is_some_and(|names| names.contains(name))
         });

@@ -123,6 +123,7 @@ pub(super) async fn respond(
         let until = Deadline::after(&*context.world, TRUSTED_FOR);
         *replicas.trusted.lock() = Some((token.to_owned(), until));
     }
+
     // Closing a connection with unread data resets it, which could cut the response off.
     Lines::new(body).read_up_to::<()>(QUESTION.len(), &*context.world).await?;
     let views = resources.views.borrow().clone().unwrap_or_default();

@@ -91,9 +91,11 @@ pub(super) async fn open(
     if !context.namespaces.is_served(&pod.namespace) {
         return Err(Refusal::NotServed(pod.namespace).into());
     }
+
     let turn = resources.reviews.acquire().await;
     let object = context.api.get(POD, &pod.namespace, &pod.name).await?;
     drop(turn);
+
     let app_id = pod.app_id(object.as_ref())?;
     let readiness = resources.readiness.for_pod(object.as_ref());
     let is_gateway =
@@ -105,9 +107,11 @@ pub(super) async fn open(
         lines.read_up_to(HELLO_BYTES_MAX, world),
     )
     .await;
+
     let hello = hello.map_err(FeedError::from)??;
     let subscriber =
         Subscriber { namespace: pod.namespace, pod: pod.name, app_id, is_gateway, hello };
+
     // A queue of frames would take three times the memory.
     let (sender, mut queued) = mpsc::channel::<Bytes>(QUEUED_LINES_MAX);
     let frames = poll_fn(move |context| queued.poll_recv(context))
@@ -129,6 +133,7 @@ async fn run(
     let lifetime = LIFETIME + Duration::from_secs(world.random() % LIFETIME.as_secs());
     let dismissed = resources.sidecars.join(&subscriber);
     context.metrics.feeds.inc();
+
     let receiving = async {
         loop {
             match lines.read_up_to(REPORT_BYTES_MAX, world).await {
@@ -137,6 +142,7 @@ async fn run(
             }
         }
     };
+
     tokio::select! {
         error = receiving => tracing::debug!(%error, pod = subscriber.pod, "a feed has ended"),
         _ = send(&resources, &subscriber, readiness, sender) => {}
@@ -179,6 +185,7 @@ async fn send(
         if let Some(is_ready) = readiness.take_change(subscriber) {
             sender.send(feed::line(&Frame::PodReady(is_ready))).await?;
         }
+
         let view =
             views.borrow_and_update().as_ref().and_then(|views| views.of(&subscriber.namespace));
         if let Some(view) = view.filter(|view| view.is_complete_for(subscriber)) {
@@ -194,6 +201,7 @@ async fn send(
                         .cloned(),
                 );
             }
+
             let mut has_news = sent_defaults.as_ref() != Some(&defaults);
             for key in view.changes_since(&sent) {
                 for line in view.lines(key, &sent, subscriber) {
@@ -201,6 +209,7 @@ async fn send(
                     has_news = true;
                 }
             }
+
             if has_news {
                 sent_defaults = Some(defaults.clone());
                 sender
@@ -209,6 +218,7 @@ async fn send(
             }
             sent = view;
         }
+
         tokio::select! {
             _ = views.changed() => {}
             () = namespaces.changed() => {}

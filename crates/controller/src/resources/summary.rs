@@ -48,6 +48,7 @@ impl Summary {
         };
         let failed =
             |reason, message: &String| Readiness::Failed { reason, message: message.clone() };
+
         // If a sidecar has loaded it, a pluggable component offers the type.
         let is_plugged = tally.loaded > 0 && is_offered(standing);
         let readiness = if let Some(error) = current.errors.first() {
@@ -89,6 +90,7 @@ impl Summary {
             }
             None => Condition::new("ResolvedRefs", false, "Invalid", String::new()),
         };
+
         let (ready, error) = match &self.readiness {
             Readiness::Loaded => {
                 (Condition::new("Ready", true, "Loaded", format!("{loaded} loaded")), None)
@@ -100,6 +102,7 @@ impl Summary {
                 (Condition::new("Ready", false, *reason, message.clone()), Some(message))
             }
         };
+
         let previous = &unpack(&standing.object)["status"]["conditions"];
         json!({
             "observedGeneration": self.generation,

@@ -52,6 +52,7 @@ impl Tally {
         if !has_version || report.revision < listed.since {
             return;
         }
+
         let message = |verb: &str, why: &str| {
             let why = String::from_iter(
                 why.chars()
@@ -136,6 +137,7 @@ impl Sidecars {
         if state.counted_at == now {
             return Arc::clone(&state.counted);
         }
+
         let sidecars = Vec::from_iter(state.connected.values().cloned());
         drop(state);
         let by_namespace =
@@ -181,6 +183,7 @@ fn count(entries: &BTreeMap<String, ListedEntry>, sidecars: &[Sidecar]) -> BTree
     for sidecar in sidecars {
         by_app.entry(&sidecar.subscriber.app_id).or_default().push(sidecar);
     }
+
     let mut tallies = BTreeMap::new();
     for (key, listed) in entries {
         let audience: Vec<&Sidecar> = match &listed.entry.audience {

@@ -192,6 +192,7 @@ fn a_report_counts_for_its_own_version_and_stream() {
     sidecars.join(&present);
     sidecars.join(&other);
     assert!(replaced.is_cancelled());
+
     sidecars.leave(&former);
     assert_eq!(counts(&first), (0, 1));
     sidecars.report(&present, Report { revision: first.revision, ..Report::default() });

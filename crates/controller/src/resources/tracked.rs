@@ -86,6 +86,7 @@ impl TrackedResource {
             return false;
         }
         self.object = Arc::clone(object);
+
         let object = &unpack(object);
         let current = self.examine(&document(object), check);
         if let Some((standing, _)) = self.outcome.take()
@@ -95,6 +96,7 @@ impl TrackedResource {
             self.previous = Some(Arc::clone(newest));
         }
         self.current = current;
+
         // `kubectl replace` drops the annotation, and an applied copy of the object brings an old one.
         if let Some(recorded) =
             last_good::read(object).map(|last_good| self.examine(&last_good, check))
@@ -104,6 +106,7 @@ impl TrackedResource {
         {
             self.last_good = Some(recorded);
         }
+
         if let Some(good) = &self.last_good {
             self.previous.take_if(|previous| previous.generation <= good.generation);
         }
@@ -138,6 +141,7 @@ impl TrackedResource {
         {
             return Arc::clone(standing);
         }
+
         let mut versions = Vec::new();
         let mut newest = None;
         let mut unresolved = None;
@@ -159,12 +163,14 @@ impl TrackedResource {
                 }
             }
         }
+
         let problem = self
             .current
             .errors
             .first()
             .cloned()
             .or_else(|| unresolved.as_ref().map(ToString::to_string));
+
         let standing = Arc::new(Standing {
             kind: self.kind,
             object: Arc::clone(&self.object),
@@ -191,6 +197,7 @@ impl TrackedResource {
             // Without any policy everything is allowed, and one without rules allows nothing.
             versions.push(self.substitute(json!({ "spec": { "rules": [] } }), 0));
         }
+
         // A reload waits for the queued work of a deleted component, but not of one that belongs to other apps now.
         let revocation = (self.kind.name == "Component" && !scopes.is_empty()).then(|| {
             let content = json!({ "spec": { "type": "state.in-memory" }, "scopes": scopes });
@@ -202,6 +209,7 @@ impl TrackedResource {
             "Resiliency" | "HTTPEndpoint" => Audience::All,
             _ => Audience::AllButGateways,
         };
+
         let item = Item {
             key: key.clone(),
             generation: self.current.generation,
@@ -234,6 +242,7 @@ fn offer(examined: &ExaminedDocument, secrets: &Secrets) -> Result<OfferedVersio
             id.extend(secret["metadata"]["resourceVersion"].as_str());
         }
     }
+
     let bytes: usize =
         version.secrets.values().flat_map(BTreeMap::values).map(|value| value.0.len()).sum();
     if bytes > SECRET_BYTES_MAX {

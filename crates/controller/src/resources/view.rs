@@ -176,6 +176,7 @@ impl View {
                 .cloned()
                 .collect();
         }
+
         if sent.entry(key).is_none_or(|entry| !entry.audience.includes(subscriber)) {
             return Vec::new();
         }

@@ -44,6 +44,7 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
     let context = &*resources.context;
     let world = &*context.world;
     let settled = Deadline::after(world, RECONNECTED_WITHIN);
+
     // Set while another replica does not respond: until when its sidecars are waited for.
     let mut replica_deadline: Option<Deadline> = None;
     let mut records = BTreeMap::new();
@@ -58,6 +59,7 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
         } else {
             replica_deadline = None;
         }
+
         let standings = resources.standings.borrow().clone();
         let Some(views) = resources.views.borrow().clone() else { continue };
         let mut tallies = Vec::from_iter(responses.into_iter().flatten().map(Arc::new));
@@ -67,6 +69,7 @@ async fn lead(resources: &Resources, gateways: &Gateways) {
         if !awaits_sidecars {
             gateways.set_refusals(refusals_of_gateways(&tallies));
         }
+
         let sees_all = replica_deadline.is_none() && settled.expired(world.mono());
         let counts_until = Deadline::after(world, ROUND_INTERVAL);
         let round = Round {
@@ -181,6 +184,7 @@ impl Round<'_> {
         {
             tally.add(part);
         }
+
         Summary::new(standing, tally, |name| {
             self.views.of(namespace).is_some_and(|view| view.has_component(name))
                 || NAMED_DEFAULTS.contains(&name)
@@ -193,6 +197,7 @@ impl Round<'_> {
         let context = self.context;
         let summary = self.summarize(standing);
         let good = record.good_version(standing, &summary.tally, self.sees_all);
+
         // Counts flicker whenever a sidecar reconnects, so they must hold for two rounds.
         let is_steady = record.seen.replace(summary.clone()).as_ref() == Some(&summary);
         let is_paused =
@@ -203,10 +208,12 @@ impl Round<'_> {
         if self.awaits_sidecars && !matches!(summary.readiness, Readiness::Failed { .. }) {
             return Ok(());
         }
+
         if record.reminder.take_if(|reminder| reminder.expired(context.world.mono())).is_some() {
             record.announced = None;
             record.written = None;
         }
+
         let is_due = record.written.as_ref().is_none_or(|(written, compared)| {
             let has_failed = matches!(summary.readiness, Readiness::Failed { .. })
                 && written.readiness != summary.readiness;
@@ -221,6 +228,7 @@ impl Round<'_> {
             self.write_status(standing, &summary).await?;
             record.written = Some((summary, Arc::clone(object)));
         }
+
         if is_steady
             && let Some(good) = good
             && record
@@ -244,6 +252,7 @@ impl Round<'_> {
         }) {
             return Ok(());
         }
+
         let patch = json!({ "status": status });
         unless_gone(
             self.context
@@ -264,6 +273,7 @@ impl Round<'_> {
             ),
             Readiness::Loaded | Readiness::Pending(_) => return,
         };
+
         let announcement = Some((summary.generation, message.clone()));
         if record.announced != announcement {
             record.announced = announcement;

@@ -58,6 +58,7 @@ pub(super) fn plan(candidates: &[Candidate], pieces: &[Piece]) -> Vec<usize> {
             give_up(candidates, pieces, member, surplus).for_each(|piece| planned[piece] = None);
         }
     }
+
     let mut room: Vec<usize> =
         shares.iter().zip(&owned).map(|(share, owned)| share.saturating_sub(*owned)).collect();
     let mut choose = |slot: u32| {
@@ -90,6 +91,7 @@ fn shares(candidates: &[Candidate], owned: &[usize], pieces: usize) -> Vec<usize
             candidate.scorer.tie_breaker(),
         ))
     });
+
     let remainder = pieces - shares.iter().sum::<usize>();
     order.into_iter().take(remainder).for_each(|member| shares[member] += 1);
     shares

@@ -64,6 +64,7 @@ impl Groups {
                 tx.put(&SLOTS, &(self.store(), joining.group.clone(), extent.slot), &row, None);
             }
         }
+
         let mut row = stored.unwrap_or_default();
         // A test runtime does not wait for further members, since every test would have to wait with it.
         if moves && self.space.world().sandbox().is_none() {
@@ -81,6 +82,7 @@ impl Groups {
             row.settled_ms = settled.0;
         }
         row.abandoned_ms = 0;
+
         // Written even if it is unchanged, so that the other members replan.
         tx.put(&GROUPS, &key, &row, None);
         Ok(creates)
@@ -108,6 +110,7 @@ impl Groups {
         if let Some(last) = &*self.cleaned_up.lock() {
             next = next.after(last);
         }
+
         let body = async |tx: Tx| {
             let page = tx.scan(&next, cleanup.groups, Direction::Forward).await?;
             let names = page.entries.iter().map(|entry| GROUPS.decode_key(&entry.key));
@@ -119,6 +122,7 @@ impl Groups {
             };
             Ok((names, last))
         };
+
         let (names, last) = self.transact(deadline, body).await?;
         *self.cleaned_up.lock() = last;
         for key in names {
@@ -144,6 +148,7 @@ impl Groups {
             }
         }
         tx.making_room();
+
         let now = self.space.now();
         if row.abandoned_ms == 0 {
             row.abandoned_ms = now.0;

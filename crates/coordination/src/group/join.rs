@@ -87,6 +87,7 @@ impl Groups {
                     if deadline.expired(world.mono()) {
                         return result;
                     }
+
                     match result {
                         Err(GroupError::Store(fault)) if busy && fault.is_transient() => {
                             world.sleep(RETRY_AFTER).await;
@@ -103,6 +104,7 @@ impl Groups {
                     }
                 }
             };
+
             let session = match &joining.session {
                 Some(session) if busy => session,
                 // A member without work has nothing to stop when its lease ends.
@@ -139,10 +141,12 @@ impl Groups {
         let mut changes = [group, slots, self.sessions.suspicions()];
         // Held until the response, so that members that wait at the same time share their reads.
         let _read = self.last_reads.of(&joining.group);
+
         // A view that was read after this time is fresh enough.
         let mut since = world.mono();
         let mut session = self.register(joining, session, &mut since, deadline).await?;
         world.sleep(DEBOUNCE.min(until.remaining(world.mono()))).await;
+
         let mut reminded = false;
         loop {
             let reconciling = self.reconcile(joining, &session, &mut since, deadline);
@@ -156,11 +160,13 @@ impl Groups {
                     }
                     result => result?,
                 };
+
             let differs = !assignment.start.is_empty() || !assignment.stop.is_empty();
             let to_drain = !assignment.drain.is_empty();
             if differs || to_drain && (changed || reminded) || until.expired(world.mono()) {
                 return Ok(Assignment { session, ..assignment });
             }
+
             let pause = next.map_or(POLL_INTERVAL_MAX, |at| at.since(self.space.now()));
             let longest = if to_drain { REMIND_AFTER } else { POLL_INTERVAL_MAX };
             let pause = pause.clamp(Duration::from_millis(1), longest);
@@ -187,6 +193,7 @@ impl Groups {
                 Err(error) => return Err(error.into()),
             }
         }
+
         let new = self.sessions.open(&joining.member, joining.lifetime, deadline).await?.id;
         let if_taken = if session.is_some() { IfNameTaken::Fail } else { IfNameTaken::Replace };
         let entered = self.write_member(joining, &new, if_taken, since, deadline).await;
@@ -250,10 +257,12 @@ impl Groups {
             } else {
                 self.make_room(&tx, &joining.group, &counted, deadline).await?;
             }
+
             tx.put(&MEMBERS, &key, &row, None);
             let created_group = self.delay_moves(&tx, joining, moves, now).await?;
             Ok(Some(MemberWrite { replaced, created_group }))
         };
+
         let entered = self.transact(deadline, body).await;
         match &entered {
             Ok(Some(write)) if write.created_group => {
@@ -262,6 +271,7 @@ impl Groups {
             Err(GroupError::TooManySlots) => self.clean_up_others(&WHEN_FULL, deadline).await,
             _ => {}
         }
+
         let Some(MemberWrite { replaced, .. }) = entered? else { return Ok(None) };
         *since = self.space.world().mono();
         Ok(replaced)
@@ -289,6 +299,7 @@ impl Groups {
         if members.len() + gone.len() < MEMBERS_MAX {
             return Ok(());
         }
+
         for name in gone {
             let key = (self.store(), group.to_owned(), name.clone());
             if let Some((row, _)) = tx.get(&MEMBERS, &key).await?
@@ -314,6 +325,7 @@ impl Groups {
             let state = &view.state;
             let me = state.member(session).ok_or(GroupError::SessionGone)?;
             self.sessions.confirm(session, view.sent_at);
+
             let reconciler = Reconciler::new(&view, me, &joining.running);
             let changes = reconciler.changes();
             if changes.is_empty() {
@@ -321,6 +333,7 @@ impl Groups {
                 assignment.drain.retain(|owned| !joining.draining.contains(&owned.slot));
                 return Ok(Reconciled { assignment, next: reconciler.next(), changed });
             }
+
             changed |= self.commit_changes(&joining.group, state, me, &changes, deadline).await?;
             *since = self.space.world().mono();
             self.space.world().sleep(DEBOUNCE).await;
@@ -360,6 +373,7 @@ impl Groups {
                     Ok(stored.is_some_and(|(_, value)| value.revision == slot.revision))
                 });
             }
+
             let (alive, group_row, unchanged, former_owners) = try_join4(
                 self.session_ends(&tx, &state.members[me].row.session),
                 tx.get(&GROUPS, &group_key),
@@ -370,12 +384,14 @@ impl Groups {
             if alive.is_none() {
                 return Err(TransactError::Refused(GroupError::SessionGone));
             }
+
             if group_row.is_none_or(|(_, value)| value.revision != state.revision)
                 || unchanged.contains(&false)
                 || former_owners.iter().any(Option::is_some)
             {
                 return Ok(false);
             }
+
             for (at, row) in &changes.rows {
                 match row {
                     Some(row) => tx.put(&SLOTS, &key(*at), row, None),

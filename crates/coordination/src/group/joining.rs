@@ -64,6 +64,7 @@ impl Joining {
         if self.drain > DRAIN_MAX {
             return Err(GroupError::Drain(self.drain));
         }
+
         let running = self.running.len().max(self.draining.len());
         if running > ROWS_MAX {
             return Err(GroupError::Running(running));

@@ -55,9 +55,11 @@ impl Groups {
             if !self.transact(deadline, async |tx: Tx| is_member(&tx).await).await? {
                 return Ok(false);
             }
+
             // Close the session first, so that the member can take no more slots. Its slots are free from here on; the
             // commit below wakes the other members.
             self.sessions.close(session, deadline).await?;
+
             let owned_slots = self.slots_of(group, session).await?;
             let body = async |tx: Tx| {
                 tx.making_room();
@@ -96,6 +98,7 @@ impl Groups {
             if state.slots.is_empty() {
                 return Err(TransactError::Refused(GroupError::NotFound(group.to_owned())));
             }
+
             let before: Vec<Extent> = state.slots.iter().map(|slot| slot.extent).collect();
             let mut after = before.clone();
             ranges::resize(&mut after, slots);
@@ -105,6 +108,7 @@ impl Groups {
             if after.len() > before.len() {
                 self.reserve_slots(after.len() - before.len()).await?;
             }
+
             for (at, extent) in after.iter().enumerate() {
                 let was = ranges::find(&before, extent.start);
                 let same_range = before[was].start == extent.start

@@ -62,6 +62,7 @@ impl<'a> Reconciler<'a> {
                 }
             }
         }
+
         // Only the first member deletes the rows of dead members.
         if self.me == 0 {
             changes.gone.clone_from(&self.state.gone);

@@ -27,6 +27,7 @@ pub async fn repair_group_times(space: &Space) -> Result<(), StoreFault> {
                     );
                 }
             }
+
             Ok::<_, TransactError<StoreFault>>(
                 page.entries.last().map(|last| range.after(&last.key)),
             )

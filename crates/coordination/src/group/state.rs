@@ -116,6 +116,7 @@ impl GroupState {
         let members = self.members.iter().enumerate();
         let owners: BTreeMap<&str, usize> =
             members.map(|(at, member)| (&*member.row.session, at)).collect();
+
         // When the sessions end that no member has. The empty one is that of a free slot.
         let mut others = BTreeMap::from([(String::new(), None)]);
         for entry in page.entries {
@@ -133,6 +134,7 @@ impl GroupState {
                 others.insert(row.session.clone(), ends_at);
                 ends_at
             };
+
             let extent = Extent { slot, start: row.start, joins: row.joins };
             let epoch = if row.epoch == 0 { revision } else { row.epoch };
             self.slots.push(Slot { extent, row, epoch, revision, owner, held_until });

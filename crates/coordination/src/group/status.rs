@@ -62,6 +62,7 @@ impl GroupStatus {
             since: Wall(member.row.since_ms),
             expires_at: member.ends_at,
         });
+
         let slots = state.slots.iter().enumerate().map(|(at, slot)| SlotStatus {
             slot: Owned::of(&state.slots, at),
             member: slot.owner.map(|owner| state.members[owner].name.clone()),

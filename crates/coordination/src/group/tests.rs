@@ -42,11 +42,13 @@ impl Worker {
         let running =
             self.running.iter().map(|(slot, epoch)| Running { slot: *slot, epoch: *epoch });
         self.joining.running = running.collect();
+
         let assignment = f.groups.join(&self.joining, wait, f.within(5 * SECOND)).await?;
         self.joining.session = Some(assignment.session.clone());
         for lost in &assignment.stop {
             self.running.remove(&lost.slot);
         }
+
         for slot in &assignment.drain {
             self.running.remove(&slot.slot);
         }
@@ -105,6 +107,7 @@ async fn members_share_the_slots_and_each_has_one_owner() {
         let owner = workers.iter().find(|worker| worker.running.contains_key(&slot.slot.slot));
         assert_eq!(slot.member.as_ref(), owner.map(|owner| &owner.joining.member));
     }
+
     // The members started together, so each slot was assigned only once.
     let revisions = workers.iter().flat_map(|worker| worker.running.values());
     let first = *revisions.clone().min().unwrap();
@@ -127,6 +130,7 @@ async fn a_new_member_gets_its_share_once_others_have_finished_and_nothing_else_
     f.world.sleep(SECOND).await;
     let assignment = workers[0].call(&f, Duration::ZERO).await.unwrap();
     assert_eq!((assignment.drain.len(), assignment.stop.len()), (2, 0));
+
     // Draining slots still belong to the old owner.
     for slot in &assignment.drain {
         let fence = Fence::slot(f.groups.clone(), "g", slot.slot, slot.epoch);
@@ -154,6 +158,7 @@ async fn a_dead_members_slots_are_served_again_within_three_seconds() {
     while workers[0].running.len() < 6 {
         workers[0].call(&f, SECOND).await.unwrap();
     }
+
     let took = f.world.mono().since(died);
     assert!(took > SECOND && took < 3 * SECOND, "{took:?}");
     assert!(!f.holds(&late).await);
@@ -176,6 +181,7 @@ async fn a_member_that_does_not_finish_in_time_is_fenced_off() {
     let mut stubborn = workers.remove(0);
     let kept = stubborn.running.clone();
     workers.push(Worker::new("b", 2));
+
     let began = f.world.mono();
     while workers[0].running.is_empty() {
         // The worker ignores the drain instruction.
@@ -183,6 +189,7 @@ async fn a_member_that_does_not_finish_in_time_is_fenced_off() {
         stubborn.running.clone_from(&kept);
         workers[0].call(&f, Duration::from_millis(100)).await.unwrap();
     }
+
     let took = f.world.mono().since(began);
     assert!(took >= 5 * SECOND && took < 7 * SECOND, "{took:?}");
     let slot = *workers[0].running.keys().next().unwrap();
@@ -213,6 +220,7 @@ async fn leaving_and_releasing_hand_over_at_once() {
     let f = fixture(6);
     let mut workers = vec![Worker::new("a", 4), Worker::new("b", 4)];
     f.work(&mut workers, SECOND).await;
+
     let a = workers.remove(0);
     let session = a.joining.session.clone().unwrap();
     let own: Vec<u32> = a.running.keys().copied().collect();
@@ -236,12 +244,14 @@ async fn resizing_while_members_work() {
     let owner = workers.iter().position(|w| w.running.contains_key(&old.slot.slot)).unwrap();
     let before = workers[owner].fence(&f, old.slot.slot);
     f.groups.resize("g", 8, f.within(SECOND)).await.unwrap();
+
     // Both halves keep the owner, but the old epoch is fenced off.
     let new = f.status().await.slot_of("order-17").unwrap().clone();
     assert_eq!((&new.member, new.slot.epoch > old.slot.epoch), (&old.member, true));
     assert!(!f.holds(&before).await);
     f.work(&mut workers, SECOND).await;
     assert_eq!(counts(&workers), [4, 4]);
+
     f.groups.resize("g", 3, f.within(SECOND)).await.unwrap();
     f.work(&mut workers, 2 * SECOND).await;
     let status = f.status().await;
@@ -261,6 +271,7 @@ async fn an_election_is_a_group_with_one_slot() {
     let seen = f.status().await;
     let led = workers.remove(leader);
     assert_eq!(seen.slots[0].member.as_ref(), Some(&led.joining.member));
+
     let followed = async {
         let mut next = f.groups.observe("g", seen.revision, f.within(10 * SECOND)).await.unwrap();
         next.slots.remove(0).member.unwrap()

@@ -86,6 +86,7 @@ impl Groups {
         }
         #[cfg(test)]
         read.reads.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+
         let sent_at = world.mono();
         let state = Box::pin(self.state(group, deadline)).await?;
         let spans = state.spans();

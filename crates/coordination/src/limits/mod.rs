@@ -96,12 +96,14 @@ impl SharedLimits {
         if let Some(held) = state.holders.iter().find(is_same) {
             return Arc::clone(&held.holder);
         }
+
         let holder = Arc::new(ShareHolder::new(terms, OnLoss::LastShare));
         if self.ledgers.is_none() {
             let whole = Grant { share_milli: terms.rate_milli, lease: FOREVER };
             let now = self.world.mono();
             holder.granted(whole, now, now);
         }
+
         state.holders.push(HeldShare {
             name,
             node: self.world.random(),
@@ -154,6 +156,7 @@ impl SharedLimits {
                 due.push((request, Arc::clone(&held.holder)));
             }
         }
+
         if !due.is_empty() {
             let requests: Vec<ShareRequest> =
                 due.iter().map(|(request, _)| request.clone()).collect();
@@ -211,6 +214,7 @@ async fn renew_until_idle(limits: std::sync::Weak<SharedLimits>, world: Arc<dyn 
             if limits.idle() {
                 return;
             }
+
             match limits.renew_due(ledgers).await {
                 Ok(pause) => {
                     if std::mem::take(&mut failing) {

@@ -193,6 +193,7 @@ async fn unused_limit_leaves_no_row() {
         snapshot.get(&key).await.unwrap().is_some()
     };
     assert!(rows(&machine).await);
+
     let limits = Arc::clone(&machine.processes[0].limits);
     machine.processes.clear();
     machine.run(1_200, |_| 0).await;

@@ -74,6 +74,7 @@ impl Locks {
         if let Some(outcome) = reenter(&mut state, request) {
             return Ok(outcome);
         }
+
         let waiter = request.waiter(grant);
         let Some(ends) = state.ends(&waiter).await? else {
             return Err(TransactError::Refused(LockError::SessionGone));
@@ -85,6 +86,7 @@ impl Locks {
             let (expires_at, depth) = state.upgrade(shared, &waiter, ends);
             return Ok(Outcome::Granted { expires_at, depth });
         }
+
         if state.is_free_for(request.mode) {
             if !state.has_waiters().await? {
                 state.remove_ended();
@@ -99,6 +101,7 @@ impl Locks {
             // too.
             tx.relaxed();
         }
+
         let Some(until) = until else {
             // The lock would be available for sharing, but has the maximum number of holders.
             if request.mode == Mode::Shared && state.has_max_shared_holders() {
@@ -109,6 +112,7 @@ impl Locks {
         if let Some(steps) = state.deadlock(&request.owner, request.mode).await? {
             return Err(TransactError::Refused(LockError::Deadlock(steps)));
         }
+
         let ahead = upgrades.then(|| upgrade::stamp(grant));
         let store = self.store();
         let resource = request.resource.clone();
@@ -128,6 +132,7 @@ impl Locks {
                 expires_at: Some(until),
             }),
         }
+
         let key = (store, request.owner.clone(), resource, grant);
         tx.put(&OWNER_WAITS, &key, &IndexRow { session: waiter.session }, Some(until));
         Ok(Outcome::Queued { ahead })
@@ -161,6 +166,7 @@ fn reenter(state: &mut LockState<'_>, request: &LockRequest) -> Option<Outcome> 
     let mut holder = state.holders.iter().find(fits)?.clone();
     holder.row.depth = holder.row.depth.saturating_add(1);
     holder.row.token = holder.token;
+
     // Never shorten the lifetime: the first request relies on it.
     if request.session.is_none() {
         holder.expires_at = holder.expires_at.max(state.now.plus(request.ttl));

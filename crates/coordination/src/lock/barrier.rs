@@ -70,6 +70,7 @@ impl Locks {
         if !(2..=PARTIES_MAX).contains(&parties) {
             return Err(LockError::Parties(parties));
         }
+
         let world = self.space.world();
         let deadline = deadline.earliest(Deadline::after(&**world, WAIT_MAX));
         let arrival = self.new_request_id();
@@ -91,6 +92,7 @@ impl Locks {
                 return Err(error);
             }
         };
+
         let mut pause = RENEW_INTERVAL;
         loop {
             let until = deadline.earliest(Deadline::after(&**world, pause));
@@ -105,6 +107,7 @@ impl Locks {
                 Err(error) => return Err(error),
             };
         }
+
         // The barrier may have opened at the last moment; if not, the same commit withdraws the arrival.
         let outcome = guard.leave().await;
         guard.ended = outcome.is_ok();
@@ -190,6 +193,7 @@ impl Locks {
         if others.iter().any(|(_, other)| other.parties != row.parties) {
             return Err(TransactError::Refused(LockError::Parties(row.parties)));
         }
+
         let place = u32::try_from(others.len()).unwrap_or(u32::MAX);
         if place.saturating_add(1) < row.parties {
             tx.write(Write::PutStamped {
@@ -200,6 +204,7 @@ impl Locks {
             });
             return Ok(None);
         }
+
         let read_until = self.space.now().plus(PASSED_TTL);
         for (place, (stamp, other)) in (0..).zip(others) {
             tx.delete(&ARRIVALS, &key(stamp));
@@ -236,12 +241,14 @@ impl Drop for Arrival {
         if self.ended {
             return;
         }
+
         let gone = Self {
             locks: self.locks.clone(),
             barrier: std::mem::take(&mut self.barrier),
             id: self.id,
             ended: true,
         };
+
         let world = Arc::clone(self.locks.space.world());
         let leaving = async move {
             if let Err(error) = gone.leave().await {

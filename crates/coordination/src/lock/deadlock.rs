@@ -56,6 +56,7 @@ impl LockState<'_> {
                 if !is_new || found_at.len() >= OWNERS_MAX {
                     continue;
                 }
+
                 found_at.insert(other.clone(), resource.clone());
                 for wanted in self.locks.awaited_by(self.tx, &other).await? {
                     // Two shared holders of this lock may both wait to upgrade.
@@ -64,6 +65,7 @@ impl LockState<'_> {
                     if !is_this && (is_known || waited_for_by.len() >= LOCKS_MAX) {
                         continue;
                     }
+
                     let owners = if is_this {
                         owners_of(&self.holders)
                     } else {
@@ -76,6 +78,7 @@ impl LockState<'_> {
                         steps.push(format!("{owner} holds {wanted}"));
                         return Ok(Some(steps));
                     }
+
                     if !is_this {
                         waited_for_by.insert(wanted.clone(), other.clone());
                         next.push_back((wanted, owners));

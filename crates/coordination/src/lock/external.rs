@@ -79,6 +79,7 @@ impl<'a> Adapter<'a> {
             (_, Mode::Permit { .. }, _) => return Err(LockError::Unsupported("semaphores")),
             (.., true) => return Err(LockError::Unsupported("reentrant locks")),
         }
+
         let LockRequest { resource, owner, ttl, .. } = request;
         let held = held_until(world, *ttl);
         let taken =

@@ -44,6 +44,7 @@ impl LockMove {
             }
             return Ok(Some(holder.encode_record()));
         }
+
         if SESSIONS.decode_key(&entry.key).is_ok() {
             let mut session = SESSIONS.decode(entry.value.bytes.clone())?;
             session.token = token(session.token);

@@ -91,6 +91,7 @@ impl Drop for PendingRequest {
         if self.disarmed {
             return;
         }
+
         // The caller was cancelled; the entry would block later waiters until it expires.
         let locks = self.locks.clone();
         let request = self.request.clone();
@@ -142,6 +143,7 @@ async fn leave(
         world.sleep(IN_FLIGHT_MAX).await;
         before = try_leave().await?;
     }
+
     match before {
         RequestState::Holding(held) => Ok(Some(held)),
         RequestState::Gone => Ok(None),
@@ -173,10 +175,12 @@ async fn withdraw(
         state.release(holder).await?;
         return Ok(RequestState::Gone);
     }
+
     let key = (locks.store(), request.owner.clone(), request.resource.clone(), grant);
     if tx.get(&OWNER_WAITS, &key).await?.is_none() {
         return Ok(RequestState::Gone);
     }
+
     tx.delete(&OWNER_WAITS, &key);
     match stamp {
         Some(stamp) => {

@@ -36,6 +36,7 @@ impl QueueTasks {
         if waiting >= WAITING_MAX {
             return Err(LockError::TooManyWaiting);
         }
+
         let task = tasks.entry(resource.to_owned()).or_insert_with(|| {
             // A copy without the task table: otherwise the task would keep its own handle alive.
             let locks = Locks { queue: Arc::default(), ..locks.clone() };

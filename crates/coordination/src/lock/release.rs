@@ -46,6 +46,7 @@ impl Locks {
                 if state.holders.is_empty() {
                     return Ok(Released::NotHeld);
                 }
+
                 // A lock that a restore has revoked is kept only for the sake of its former owner.
                 let revoked = state.holders.iter().find(|holder| holder.row.is_revoked_from(owner));
                 let Some(holder) = find(&state, owner, token).or_else(|| revoked.cloned()) else {

@@ -41,6 +41,7 @@ pub async fn revoke_leases(space: &Space) -> Result<(), StoreFault> {
         }
         space.write(writes).await?;
     }
+
     // The requests that waited for a lock or at a barrier have ended with the old store.
     let ended = [
         SESSIONS.range(&()),
@@ -62,6 +63,7 @@ async fn revocation(snapshot: &dyn Snapshot, entry: Entry) -> Result<Write, Stor
     if u8::read(&mut parts)? != HOLDS {
         return Ok(Write::Delete { key });
     }
+
     let mut row = HOLDERS.decode(value.bytes)?;
     let session = std::mem::take(&mut row.session);
     let expires_at = if session.is_empty() {
@@ -73,9 +75,11 @@ async fn revocation(snapshot: &dyn Snapshot, entry: Entry) -> Result<Write, Stor
         // Its session had ended before the backup.
         return Ok(Write::Delete { key });
     }
+
     if !row.owner.ends_with(REVOKED) {
         row.owner.push_str(REVOKED);
     }
+
     // This makes the revision of the commit its token.
     row.token = 0;
     row.depth = 1;

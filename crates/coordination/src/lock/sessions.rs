@@ -87,6 +87,7 @@ impl Locks {
                 let (_, _, resource, _) = SESSION_LOCKS.decode_key(&entry.key)?;
                 resources.insert(resource);
             }
+
             let mut removed = 0;
             for resource in &resources {
                 let body = async |tx: Tx| {
@@ -98,6 +99,7 @@ impl Locks {
                 };
                 removed += self.transact(deadline, body).await?;
             }
+
             // Other processes may do the same. If nothing was removed, another read would return the same rows.
             if !page.more || removed == 0 {
                 return Ok(());

@@ -84,6 +84,7 @@ impl<'a> LockState<'a> {
             }
             return Ok(state);
         }
+
         if page.more {
             // There are two holders, and more rows after them.
             return Self::read(locks, tx, resource).await;
@@ -112,6 +113,7 @@ impl<'a> LockState<'a> {
                 alive.map(|alive| alive.expires_at)
             }
         };
+
         let holder = HolderEntry { slot, row, token, expires_at: expires_at.unwrap_or_default() };
         if holder.expires_at > self.now {
             self.holders.push(holder);
@@ -157,6 +159,7 @@ impl<'a> LockState<'a> {
             }
             _ => {}
         }
+
         let mut range = WAITERS.range(&(self.locks.store(), self.resource.to_owned(), WAITS));
         let mut waiters = Vec::new();
         loop {
@@ -172,6 +175,7 @@ impl<'a> LockState<'a> {
                     waiters.push((stamp, WAITERS.decode(entry.value.bytes)?));
                 }
             }
+
             if !page.more || waiters.len() >= limit {
                 return Ok(waiters);
             }
@@ -208,6 +212,7 @@ impl<'a> LockState<'a> {
         let store = self.locks.store();
         let resource = self.resource.to_owned();
         let session = row.session.clone();
+
         // A hold under a session ends with the session, so its row has no expiry of its own.
         let expires_at = session.is_empty().then_some(*expires_at);
         let key = (store.clone(), resource.clone(), HOLDS, *slot);
@@ -264,6 +269,7 @@ impl<'a> LockState<'a> {
         if !self.holders.is_empty() && !self.is_shared() {
             return Ok(());
         }
+
         // Usually the next waiter is exclusive, and the rest of the queue need not be read.
         let mut limit = 1;
         let mut seen = 0;
@@ -277,6 +283,7 @@ impl<'a> LockState<'a> {
                     return Ok(());
                 }
                 self.remove_waiter(*stamp, waiter);
+
                 // A waiter whose session has ended is skipped.
                 match (self.ends(waiter).await?, shared) {
                     (Some(expires_at), None) => self.grant(waiter, expires_at, waiter.grant),
@@ -287,6 +294,7 @@ impl<'a> LockState<'a> {
                 }
                 seen += 1;
             }
+
             if waiters.len() < limit || limit >= GRANTS_PER_COMMIT || !self.is_shared() {
                 return Ok(());
             }

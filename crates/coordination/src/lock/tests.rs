@@ -126,6 +126,7 @@ async fn a_lifetime_ends_and_is_renewed() {
     f.world.sleep(SECOND).await;
     let second = f.try_acquire(&request("r", "b")).await.unwrap();
     assert!(second.token > first.token);
+
     // The expired holder can neither renew nor release, and its token is stale.
     let late = f.locks.renew("r", "a", None, SECOND, f.within(SECOND)).await.unwrap();
     assert_eq!(late, None);
@@ -142,6 +143,7 @@ async fn the_queue_is_served_in_order_by_the_commit_that_releases() {
     let b = f.wait_in_queue(request("r", "b")).await;
     let c = f.wait_in_queue(request("r", "c")).await;
     assert_eq!(f.waiting("r").await, ["b", "c"]);
+
     // No request overtakes the queue, not even when the lock is free for a moment.
     assert!(f.try_acquire(&request("r", "d")).await.is_none());
     let before = f.locks.space.engine().status().revision;
@@ -212,6 +214,7 @@ async fn readers_share_and_do_not_starve_a_writer() {
     let late = [f.wait_in_queue(shared("r", "c")).await, f.wait_in_queue(shared("r", "d")).await];
     f.release("r", "a").await;
     assert_eq!(f.holders("r").await, ["b"]);
+
     f.release("r", "b").await;
     assert_eq!(f.holders("r").await, ["w"]);
     writer.await.unwrap().unwrap();
@@ -296,6 +299,7 @@ async fn deadlock_is_rejected_with_its_cycle() {
     for (resource, owner) in [("r1", "a"), ("r2", "b"), ("r3", "c")] {
         f.try_acquire(&LockRequest { ttl: MINUTE, ..request(resource, owner) }).await.unwrap();
     }
+
     let _b = f.wait_in_queue(request("r3", "b")).await;
     let _a = f.wait_in_queue(request("r2", "a")).await;
     let refused = f.acquire(&request("r1", "c")).await;
@@ -320,6 +324,7 @@ async fn a_semaphore_that_will_be_released_is_no_deadlock() {
     f.try_acquire(&permit("b")).await.unwrap();
     f.try_acquire(&permit("c")).await.unwrap();
     f.try_acquire(&LockRequest { ttl: MINUTE, ..request("x", "a") }).await.unwrap();
+
     let _b = f.wait_in_queue(request("x", "b")).await;
     let a = f.wait_in_queue(permit("a")).await;
     assert_eq!(f.waiting("pool").await, ["a"]);
@@ -344,6 +349,7 @@ async fn a_queue_without_a_task_is_served_by_the_next_request() {
     );
     pending.disarm();
     f.world.sleep(11 * SECOND).await;
+
     // The lock is granted to the dead waiter; the next request waits for that waiter's lifetime, not for its deadline.
     assert!(f.try_acquire(&request("r", "b")).await.is_none());
     assert_eq!(f.holders("r").await, ["dead"]);
@@ -369,6 +375,7 @@ async fn request_cancelled_at_any_moment_keeps_no_lock() {
                 }
             }
         });
+
         let ended = ended.await;
         drop(taking);
         if ended.is_some() {
@@ -434,10 +441,12 @@ async fn invalid_requests_change_nothing() {
             LockError::Permits(1_001),
         ),
     ];
+
     for (request, error) in cases {
         assert_eq!(f.locks.try_acquire(&request, f.within(SECOND)).await, Err(error.clone()));
         assert_eq!(f.locks.acquire(&request, f.within(SECOND)).await, Err(error));
     }
+
     let zero = f.locks.renew("r", "a", None, Duration::ZERO, f.within(SECOND)).await;
     assert_eq!(zero, Err(LockError::Ttl(Duration::ZERO)));
     assert_eq!(f.locks.space.engine().status().revision, before);
@@ -465,6 +474,7 @@ fn uses() -> impl Strategy<Value = Vec<LockUse>> {
         20_u64..80,
         prop::option::weighted(0.2, 0_u64..150),
     );
+
     let usage =
         usage.prop_map(|(owner, resource, begins_ms, works_ms, ttl_ms, cancels_after_ms)| {
             LockUse { owner, resource, begins_ms, works_ms, ttl_ms, cancels_after_ms }
@@ -490,6 +500,7 @@ async fn run_use(world: Arc<SimWorld>, locks: Locks, usage: LockUse, turns: Turn
     let held = given.unwrap();
     let from = locks.space.now().0;
     world.sleep(ms(usage.works_ms)).await;
+
     let until = locks.space.now().0.min(held.expires_at.0);
     turns.lock().entry(usage.resource).or_default().push((held.token, from, until));
     let deadline = Deadline::after(&*world, SECOND);

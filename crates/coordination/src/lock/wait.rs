@@ -40,6 +40,7 @@ impl Locks {
             // Granted at once, or failed.
             result => return pending.finish(result),
         }
+
         let mut renew_at = Deadline::after(world, RENEW_INTERVAL);
         loop {
             let until = deadline.earliest(renew_at);
@@ -54,6 +55,7 @@ impl Locks {
                 let held = pending.leave().await?.ok_or(LockError::TimedOut)?;
                 return Ok(Some(held));
             }
+
             let renewed = renew_at.expired(world.mono()).then(|| self.entry_expiry(deadline));
             match self.request_state(request, &pending, renewed).await {
                 Ok(RequestState::Waiting) if renewed.is_none() => {}
@@ -95,11 +97,13 @@ impl Locks {
             if let Some(holder) = holders.find(|holder| holder.row.grant == pending.grant()) {
                 return Ok(RequestState::Holding(Held::of(holder)));
             }
+
             // Expired rows may be visible until the next commit.
             let waits = tx.get(&OWNER_WAITS, &key).await?.and_then(|(_, value)| value.expires_at);
             if waits.is_none_or(|at| at <= state.now) {
                 return Ok(RequestState::Gone);
             }
+
             if let (Some(_), Some(stamp)) = (renewed, pending.stamp()) {
                 // Queue entries must be renewed even in a full store.
                 tx.making_room();
@@ -136,6 +140,7 @@ impl Locks {
             if let Some(held) = self.try_acquire(request, deadline).await? {
                 return Ok(held);
             }
+
             let world = &**self.space.world();
             let deadline = deadline.earliest(Deadline::after(world, WAIT_MAX));
             loop {

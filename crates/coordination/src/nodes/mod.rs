@@ -149,6 +149,7 @@ impl Membership {
             self.clock_check.reset();
             self.heard_by = now;
         }
+
         for (id, incarnation) in nodes {
             if id == self.id {
                 self.incarnation = incarnation;
@@ -204,6 +205,7 @@ impl Membership {
             };
             (id.clone(), heartbeat)
         };
+
         let rounds = self.rounds() as usize;
         let round = self.sent;
         self.sent = self.sent.wrapping_add(1);
@@ -222,6 +224,7 @@ impl Membership {
         if heartbeat.incarnation != peer.incarnation {
             return None;
         }
+
         let silence = peer.detector.silence(now);
         peer.detector.record_heartbeat(now);
         peer.last = Some((Wall(heartbeat.sent), wall));
@@ -250,6 +253,7 @@ impl Membership {
             }
             _ => {}
         }
+
         let fault = fault.or_else(|| self.unheard(now));
         let is_new =
             fault.is_some_and(|fault| self.fault.is_none_or(|old| old.name() != fault.name()));
@@ -257,6 +261,7 @@ impl Membership {
             self.faults += 1;
         }
         self.fault = fault;
+
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
             if !peer.suspected && peer.detector.is_suspect(now) {

@@ -112,6 +112,7 @@ impl Registry {
                 (key, AppRow::from(app))
             })
             .collect();
+
         let body = async |tx: Tx| {
             // Allowed even in a full store: processes have to find each other to drain it.
             tx.making_room();
@@ -134,6 +135,7 @@ impl Registry {
             if stored.as_ref() != Some(&row) {
                 tx.put(&INSTANCES, &key, &row, None);
             }
+
             let mut hosted = apps_of(&tx, &instance.id).await?;
             for (key, row) in &wanted {
                 if hosted.remove(key).as_ref() != Some(row) {
@@ -193,12 +195,14 @@ impl Registry {
                 node,
                 ..
             } = row;
+
             let instance =
                 Instance { id: id.clone(), pid, address, since_ms, version, direct_address, node };
             let revision = entry.value.revision;
             let process = RegisteredProcess { instance, incarnation, apps: Vec::new(), revision };
             processes.insert(id, process);
         }
+
         for entry in rows(&*snapshot, APPS.range(&())).await? {
             let (instance, namespace, id) = APPS.decode_key(&entry.key)?;
             let row = APPS.decode(entry.value.bytes)?;
@@ -308,6 +312,7 @@ async fn apps_of(tx: &Tx, id: &str) -> Result<Hosted, TransactError<RegistryErro
         for entry in page.entries {
             hosted.insert(APPS.decode_key(&entry.key)?, APPS.decode(entry.value.bytes)?);
         }
+
         if !page.more {
             return Ok(hosted);
         }

@@ -99,6 +99,7 @@ impl Profile {
             self.metadata.insert(entry.to_owned(), value.to_owned());
             return Ok(());
         };
+
         let bad = |wanted| ProfileError::Value {
             entry: entry.to_owned(),
             value: shortened(value),
@@ -179,6 +180,7 @@ mod tests {
         }
         assert_eq!(profile.set("one", "more"), Err(ProfileError::TooMuch));
         assert_eq!(profile, before);
+
         // Replacing a value frees its bytes.
         profile.set("large", "").unwrap();
         profile.set("one", "more").unwrap();

@@ -92,6 +92,7 @@ async fn watch_fires_on_every_change() {
     registry.announce(&instance("a", 1), &[app("orders", None)]).await.unwrap();
     let second = watch.changed().await;
     assert!(second > first_revision);
+
     registry.withdraw("a").await.unwrap();
     assert!(watch.changed().await > second);
     let world = SimWorld::new(2);

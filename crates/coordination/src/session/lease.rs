@@ -182,6 +182,7 @@ impl Sessions {
             });
             last.map(Deadline)
         };
+
         let mut work = pin!(work);
         let mut suspicions = self.suspicions();
         loop {

@@ -60,6 +60,7 @@ impl Sessions {
             if !(SESSION_TTL_MIN..=SESSION_TTL_MAX).contains(&ttl) {
                 return Err(SessionError::Ttl(ttl));
             }
+
             let range = SESSIONS.range(&(self.store(),));
             if !self.capacity.reserve(&self.space, range, 1, SESSIONS_MAX).await? {
                 return Err(SessionError::TooMany);
@@ -101,6 +102,7 @@ impl Sessions {
             tx.put(&SESSIONS, &key, &row, Some(expires_at));
             Ok(expires_at)
         };
+
         let sent_at = self.space.world().mono();
         let (expires_at, token) = transact(&self.space, deadline, body).await?;
         self.leases.write(&id, ttl, sent_at, self.for_lease(Alive { token, expires_at }));
@@ -141,6 +143,7 @@ impl Sessions {
                     }
                     Ok(renewals)
                 };
+
                 let sent_at = self.space.world().mono();
                 let (renewals, _revision) = transact(&self.relaxed, deadline, body).await?;
                 for (id, alive) in chunk.iter().zip(renewals) {
@@ -273,6 +276,7 @@ impl Sessions {
             end.abort();
             output
         };
+
         // A renewal that has begun is completed: the next call could not make up for it in time.
         let renewing = async {
             while let Some(due) = self.leases.with(session, late)

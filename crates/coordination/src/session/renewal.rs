@@ -115,6 +115,7 @@ impl Shared {
                 .filter_map(|session| Some((Arc::clone(session), self.lease(session)?)));
             leases.filter(|(_, lease)| lease.is_nearly_due(sent_at)).collect()
         };
+
         let mut succeeded = true;
         if let Some(shortest) = due.iter().map(|(_, lease)| lease.ttl()).min() {
             let ids: Vec<&str> = due.iter().map(|(session, _)| &*session.id).collect();
@@ -133,6 +134,7 @@ impl Shared {
                 }
             }
         }
+
         let mut state = self.state.lock();
         let leases = state.open_sessions.iter().filter_map(|session| self.lease(session));
         let next = leases.filter(|lease| !lease.is_lost()).map(|lease| lease.due()).min();
@@ -232,6 +234,7 @@ impl Drop for RenewedSession {
             return;
         }
         self.stop_renewing();
+
         let sessions = self.renewer.sessions.clone();
         let id = self.id().to_owned();
         let world = Arc::clone(self.renewer.world());

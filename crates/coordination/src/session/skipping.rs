@@ -21,6 +21,7 @@ impl Sessions {
             let page = snapshot.scan(&range, super::RENEWED_PER_COMMIT, Direction::Forward).await?;
             let Some(last) = page.entries.last() else { return Ok(()) };
             range = range.after(&last.key);
+
             let mut writes = Vec::new();
             for entry in page.entries {
                 let (_, id) = SESSIONS.decode_key(&entry.key)?;
@@ -28,6 +29,7 @@ impl Sessions {
                 if row.token == 0 {
                     row.token = entry.value.revision;
                 }
+
                 if has_owner(&id) && entry.value.expires_at > Some(space.now()) {
                     let expires_at = entry.value.expires_at.map(|at| at.plus(jump));
                     writes.push(Write::Put {
@@ -37,6 +39,7 @@ impl Sessions {
                     });
                 }
             }
+
             if !writes.is_empty() {
                 space.write(writes).await?;
             }

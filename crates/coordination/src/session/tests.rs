@@ -112,6 +112,7 @@ async fn a_session_lives_as_long_as_it_is_renewed_and_never_comes_back() {
     let renewed = f.sessions.renew(&one.id, f.within(SECOND)).await.unwrap();
     let expires_at = Wall(one.expires_at.0 + 9_000);
     assert_eq!(renewed, Alive { token: one.token, expires_at });
+
     f.world.sleep(SECOND).await;
     assert!(f.write_under(&one.id).await);
     assert!(!f.write_under(&two.id).await);
@@ -148,6 +149,7 @@ async fn session_that_expires_before_the_commit_aborts_it() {
             Ok(alive)
         }
     };
+
     let space = f.sessions.space();
     let done = space.transact::<_, SessionError, _, _>(f.within(10 * SECOND), body).await;
     assert!(!done.unwrap().0);
@@ -166,6 +168,7 @@ async fn renewer_renews_all_sessions_in_one_relaxed_commit() {
     f.store.commits.lock().clear();
     f.world.sleep(60 * SECOND).await;
     assert!(kept.iter().all(super::RenewedSession::is_alive));
+
     let commits = std::mem::take(&mut *f.store.commits.lock());
     assert!((55..=65).contains(&commits.len()), "{}", commits.len());
     assert!(commits.iter().all(|commit| *commit == (Durability::Relaxed, 50)), "{commits:?}");
@@ -196,6 +199,7 @@ async fn an_owner_whose_heartbeats_do_not_get_through_knows_before_others_do() {
     kept.lost().await;
     assert!(!kept.is_alive());
     assert!(f.is_alive(kept.id()).await, "others could have taken over");
+
     // The store is available again, but the owner has stopped; the session is no longer renewed.
     f.store.unavailable.store(false, SeqCst);
     f.world.sleep(SECOND).await;
@@ -259,6 +263,7 @@ async fn invalid_requests_change_nothing() {
     for (name, ttl, error) in cases {
         assert_eq!(f.sessions.open(name, ttl, f.within(SECOND)).await, Err(error));
     }
+
     for id in ["", "unknown", &long, &"0".repeat(32)] {
         assert_eq!(f.sessions.renew(id, f.within(SECOND)).await, Err(SessionError::Gone));
         assert!(!f.sessions.close(id, f.within(SECOND)).await.unwrap());

@@ -73,6 +73,7 @@ impl Hosts {
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&address) {
             return false;
         }
+
         let new = || Host {
             channels: Vec::new(),
             exchanges: Exchanges::default(),
@@ -229,6 +230,7 @@ mod tests {
         assert!(!hosts.add("far:1".to_owned(), &other, caller(), Mono(0)));
         drop(one);
         assert!(Arc::ptr_eq(&hosts.channels()[0].1, &other));
+
         drop(other);
         assert!(hosts.channels().is_empty() && hosts.statuses(Mono(0)).is_empty());
         let one = channel();
@@ -243,6 +245,7 @@ mod tests {
         let hosts = Hosts::default();
         let channel = channel();
         hosts.add("far:1".to_owned(), &channel, caller(), Mono(0));
+
         let response = |ahead: u64| {
             let there = Wall(10_000 + ahead);
             let sent = Wall(9_990);
@@ -254,6 +257,7 @@ mod tests {
         };
         let reported = [400, 505, 900, 950, 20].map(response);
         assert_eq!(reported, [None, None, Some(true), None, Some(false)]);
+
         let skew = hosts.statuses(Mono(1))[0].skew.unwrap();
         assert_eq!((skew.ahead_ms, skew.within.as_millis()), (20, 11));
         assert!(hosts.record_response("unknown:1", None, Mono(1)).is_none());

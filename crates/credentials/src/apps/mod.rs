@@ -129,6 +129,7 @@ impl IdentitiesBuilder {
             tasks.spawn_server("host server", serve);
         }
         renewal::start(source, certificates.workloads(), &tasks, Arc::clone(&world));
+
         let probes = Probes::new(tasks.clone(), world);
         let channels = PeerChannels { certificates, probes: Arc::clone(&probes) };
         directory.set_peer_connector(Some(Box::new(channels)));

@@ -77,6 +77,7 @@ impl SniResolver for Certificates {
                 requests: requests.clone(),
             })));
         }
+
         let target = self.apps.iter().find(|hosted| hosted.name == name).map(|hosted| {
             let identity = hosted.workload.identity();
             SniTarget::App {

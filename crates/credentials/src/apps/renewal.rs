@@ -99,6 +99,7 @@ impl Renewal {
                                roots = latest_roots;
                            }
                        }
+
             let identity = workload.identity();
             loop {
                 let issued = authority.issue(identity.namespace(), identity.app_id()).await;
@@ -130,6 +131,7 @@ impl Renewal {
                     let joined = joining::join_once(at, token, app, &self.world).await;
                     renewed = joined.or(renewed);
                 }
+
                 let replaced = renewed.and_then(|new| {
                     workload.replace(new.clone())?;
                     Ok(new)
@@ -185,6 +187,7 @@ impl Renewal {
                 }
                 continue;
             }
+
             let new = credentials_of_app(&texts, skew, identity.namespace(), identity.app_id());
             // Rejected files are retried: key and certificate may be written one after the other, and clocks differ.
             match new.and_then(|new| workload.replace(new).map_err(CertificateError::Key)) {

@@ -145,6 +145,7 @@ impl RemoteAuthority {
         if let Some(enrolled) = stored.filter(is_valid) {
             return Ok(enrolled.credentials);
         }
+
         let token = token.as_deref().ok_or(CertificateError::NotJoined)?;
         let deadline = Deadline::after(&**world, AUTHORITY_TIMEOUT);
         let key = KeyRequest::new().map_err(CertificateError::Key)?;

@@ -73,6 +73,7 @@ impl Admission {
         let (mut stream, request) =
             within(world, soon(), Box::pin(receiving)).await.map_err(io::Error::other)??;
         drop(handshake);
+
         let outcome = match Box::pin(self.respond(request)).await {
             Ok(outcome) => outcome,
             Err(Denial::Refused(why)) => Outcome::Refused(why),
@@ -126,6 +127,7 @@ impl Admission {
             row.own_range(&name)?;
             return Ok(name);
         }
+
         let world = &**self.store.world();
         let mut with_data =
             within(world, Deadline::after(world, TURN_TIMEOUT), self.with_data.lock())
@@ -137,6 +139,7 @@ impl Admission {
         if with_data.contains_key(&name) {
             return Err(NamespaceError::HasData(name).into());
         }
+
         // Without a deadline: if the pod stops waiting, its next attempt finds the result.
         let isolated = Box::pin(pods::isolate(&self.store, self.blocks, &name)).await;
         if let Err(error @ NamespaceError::HasData(_)) = &isolated {

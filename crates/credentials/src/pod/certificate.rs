@@ -62,6 +62,7 @@ impl PodIdentity {
             }
             None => wait_for(settings, &settings.roots, resolve, world).await?,
         };
+
         let tls = Renewable::new(&credentials.key, &credentials.certificate.issued())
             .map_err(Denial::unavailable)?;
         let bound_to = bound_to(&credentials.certificate)
@@ -120,6 +121,7 @@ impl OperatorReview for PodIdentity {
             client::ask(&self.settings.nodes, &current.node_roots, &request, self.resolve, world)
                 .await
         };
+
         Box::pin(async move {
             let outcome = within(world, Deadline::after(world, OPERATOR_TIMEOUT), asking).await;
             match outcome.map_err(io::Error::other)?.map_err(io::Error::other)? {
@@ -194,6 +196,7 @@ async fn enrol(
     let request =
         Request { token: token.trim().to_owned(), wanted: Some(Wanted::Certificate(request)) };
     let mut outcome = Box::pin(client::ask(nodes, roots, &request, resolve, &**world)).await;
+
     // The pod may have missed a change of the cluster's secret, or forgotten it in a reboot.
     if matches!(outcome, Err(Denial::Unavailable(_)))
         && let Some(controller) = &settings.controller
@@ -208,6 +211,7 @@ async fn enrol(
             }
         }
     }
+
     match outcome? {
         Outcome::Certificate(certificate) => Ok(Credentials { key, certificate }),
         _ => Err(Denial::unavailable(OTHER_RESPONSE)),

@@ -84,6 +84,7 @@ async fn connect_any(
             (node, within(world, deadline, Box::pin(connect(node, tls, resolve, world))).await)
         });
     }
+
     loop {
         let (node, connected) = attempts.next().await?;
         match connected.map_err(io::Error::other).flatten() {

@@ -77,6 +77,7 @@ impl Reviews {
                 // A person's token comes from an identity provider, and is meant for the API server.
                 response = self.create(TOKEN_REVIEWS, review::token_review_for(token, &[])).await?;
             }
+
             let user = review::reviewed_user(&response)?;
             let verdict =
                 self.create(ACCESS_REVIEWS, review::operator_review(user, &namespace)).await?;

@@ -107,6 +107,7 @@ impl BackupManifest {
                 digest.checksum
             );
         }
+
         let checksum = xxh3_64(text.as_bytes());
         let _written = writeln!(text, "end {checksum:016x}");
         text
@@ -125,6 +126,7 @@ fn parse(text: &str) -> Result<BackupManifest, BackupError> {
         Ok(found) if found > FORMAT => return Err(BackupError::Newer { found, known: FORMAT }),
         _ => return Err(damaged("its format version is not valid")),
     }
+
     let unreadable = || damaged("a line in it cannot be read");
     let store_id = u128::from_str_radix(store_id, 16).map_err(|_| unreadable())?;
     let end = text.rfind("end ").ok_or_else(|| damaged("its end is missing"))?;

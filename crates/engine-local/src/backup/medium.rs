@@ -90,6 +90,7 @@ impl Backup {
                 }
                 Some(page(KeyRange::all().after(&before.entries.last()?.key)))
             });
+
             let entries = pages.flat_map(|page| match page {
                 Ok(page) => {
                     page.entries.into_iter().map(|entry| Ok((entry.key, entry.value))).collect()
@@ -98,6 +99,7 @@ impl Backup {
             });
             take::rows(entries, last, Position::START, &*self.disk, ordinal)
         };
+
         take::extend(store_id, &*self.disk, &self.place, full, |part, ordinal| {
             let Some(commits) = engine.commits_after(part.last.revision) else { return Ok(None) };
             let mut commits = commits.map(|plan| Ok(plan?)).peekable();
@@ -166,6 +168,7 @@ impl Backup {
             world,
             &Options::default(),
         );
+
         restored.map_err(|mut error| {
             if let BackupError::Damaged { file, reason } = &mut error
                 && let Some([intact, _]) =

@@ -131,6 +131,7 @@ impl PartReader {
                 false => Err(self.damaged("its last checksum does not match the manifest")),
             };
         }
+
         let mut header = [0; HEADER_BYTES];
         self.fill(&mut header, self.digest.bytes)?;
         let (length, stored) = header.split_at(LENGTH_BYTES);
@@ -141,6 +142,7 @@ impl PartReader {
         if bytes == 0 || bytes > CHUNK_BYTES_MAX {
             return Err(self.damaged("a chunk cannot be that long"));
         }
+
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.resize(bytes, 0);
         self.fill(&mut chunk, self.digest.bytes + HEADER_BYTES as u64)?;

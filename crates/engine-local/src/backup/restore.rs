@@ -129,6 +129,7 @@ pub(super) fn restore_on(
             now: world.wall(),
             rewind,
         };
+
         let filled = builder.fill(backup, chain, goal, &mut restored.commits);
         restored.last = builder.last;
         match filled {
@@ -141,6 +142,7 @@ pub(super) fn restore_on(
             }
         }
     };
+
     match (store::create(&location, world, options, Preparation::Inline, fill), backup_error) {
         (_, Some(error)) => Err(error),
         (Err(error), None) => Err(error.into()),
@@ -166,10 +168,12 @@ pub(super) fn choose(parts: &[Part], goal: Goal) -> Result<&[Part], BackupError>
     let length = 1 + parts[first + 1..].iter().take_while(|part| !starts(part)).count();
     let chain = &parts[first..first + length];
     let end = chain.last().map_or(0, |part| part.last.revision);
+
     // A time between two chains gets the end of the earlier one, which is the closest that any backup comes.
     if matches!(goal, Goal::Revision(revision) if revision > end) {
         return Err(not_held(parts, goal));
     }
+
     // Later parts are not read, so their damage does not matter.
     let is_enough =
         |part: &Part| goal == Goal::Revision(part.last.revision) || !is_within(part.last, goal);
@@ -191,6 +195,7 @@ fn not_held(parts: &[Part], goal: Goal) -> BackupError {
             date(last.time)
         ));
     }
+
     let held = if held.is_empty() { "nothing".to_owned() } else { held.join(", and ") };
     let goal = match goal {
         Goal::Latest => "the latest commit".to_owned(),

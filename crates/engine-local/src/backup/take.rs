@@ -124,6 +124,7 @@ pub(super) fn extend(
     if manifest.store_id != store_id {
         return Err(BackupError::Foreign { path: target.to_owned() });
     }
+
     let ordinal = manifest.parts.len() + 1;
     let increment = match manifest.parts.last() {
         Some(last) if deleted_part(&manifest, disk)?.is_none() => increment(last, ordinal)?,
@@ -135,6 +136,7 @@ pub(super) fn extend(
         // The first backup, or an earlier part or the log since the last one is gone.
         None => full(ordinal)?,
     };
+
     let last = part.last;
     manifest.parts.push(part);
     Ok(BackupUpdate { manifest: Some(manifest), last })

@@ -108,6 +108,7 @@ async fn later_backups_are_incremental_and_any_commit_can_be_restored() {
             let committed = write(&fixture.engine, writes).await.unwrap();
             history.push((committed, all(&fixture.engine).await));
         }
+
         let (last, _) = history.last().unwrap();
         assert_eq!(fixture.take().await, Ok(last.revision));
         let files = fixture.files();
@@ -119,6 +120,7 @@ async fn later_backups_are_incremental_and_any_commit_can_be_restored() {
         assert_eq!(fixture.files(), files);
         kept = files;
     }
+
     for (committed, rows) in &history[5..] {
         for goal in [Goal::Revision(committed.revision), Goal::Time(committed.time)] {
             let (to, restored) = fixture.restore(goal).unwrap();
@@ -126,6 +128,7 @@ async fn later_backups_are_incremental_and_any_commit_can_be_restored() {
             assert_eq!(&all(&open(&to, &fixture.clock)).await, rows, "{goal:?}");
         }
     }
+
     let verified = verify(&fixture.backup()).unwrap();
     assert!(verified.is_backup);
     assert_eq!((verified.commits, verified.revision), (18, history.last().unwrap().0.revision));
@@ -138,6 +141,7 @@ async fn a_goal_outside_the_backup_fails_with_the_available_range() {
     let first = write(&fixture.engine, vec![put("a", "2")]).await.unwrap();
     fixture.take().await.unwrap();
     fixture.clock.advance_ms(10);
+
     let last = write(&fixture.engine, vec![put("a", "3")]).await.unwrap();
     fixture.take().await.unwrap();
     for goal in [
@@ -174,6 +178,7 @@ async fn a_full_backup_is_taken_when_the_log_is_gone() {
             .await
             .unwrap();
     }
+
     let rows = || fixture.files().keys().filter(|name| name.starts_with("rows")).count();
     let mut rounds = 0;
     while rows() < 2 {
@@ -210,6 +215,7 @@ async fn a_second_restore_to_a_later_point_continues_above_the_first() {
     fixture.clock.advance_ms(DAY_MS);
     write(&fixture.engine, vec![put("a", "2")]).await.unwrap();
     fixture.take().await.unwrap();
+
     let first = fixture.restored(Goal::Revision(early.revision)).await;
     let issued = write(&first, vec![put("a", "3")]).await.unwrap();
     fixture.clock.advance_ms(1_000);
@@ -237,6 +243,7 @@ async fn a_time_between_two_full_backups_restores_the_earlier_one() {
     let mut fixture = Fixture::new();
     let first = write(&fixture.engine, vec![put("a", "1")]).await.unwrap();
     fixture.take().await.unwrap();
+
     // While its file is unavailable, the next backup is a full one.
     let file = fixture.backup().join("rows-000001");
     let aside = fixture.folder.path().join("aside");
@@ -261,6 +268,7 @@ async fn every_flipped_byte_of_a_backup_is_found() {
     fixture.take().await.unwrap();
     let files = fixture.files();
     assert_eq!(files.keys().collect::<Vec<_>>(), ["BACKUP", "plans-000002", "rows-000001"]);
+
     for (name, bytes) in &files {
         let path = fixture.backup().join(name);
         for at in 0..bytes.len() {
@@ -269,6 +277,7 @@ async fn every_flipped_byte_of_a_backup_is_found() {
             fs::write(&path, &flipped).unwrap();
             let found = verify(&fixture.backup());
             assert!(found.is_err(), "{name} byte {at}: {found:?}");
+
             let target = fixture.folder.path().join("never");
             let restored = restore(
                 &fixture.backup(),
@@ -282,6 +291,7 @@ async fn every_flipped_byte_of_a_backup_is_found() {
         }
         fs::write(&path, &bytes[..bytes.len() - 1]).unwrap();
         assert!(verify(&fixture.backup()).is_err(), "{name} cut short");
+
         fs::remove_file(&path).unwrap();
         assert!(verify(&fixture.backup()).is_err(), "{name} gone");
         fs::write(&path, bytes).unwrap();
@@ -342,6 +352,7 @@ async fn a_store_is_verified_to_the_last_byte() {
     fixture.engine.close().await;
     let verified = verify(&origin).unwrap();
     assert_eq!((verified.is_backup, verified.rows), (false, 2));
+
     for name in names(&origin).iter().filter(|name| name.starts_with("run-")) {
         let path = origin.join(name);
         let bytes = fs::read(&path).unwrap();

@@ -51,6 +51,7 @@ pub(super) fn verify_backup(
         verified.bytes += part.digest.bytes;
         verified.revision = part.last.revision;
     }
+
     if manifest.parts.is_empty() {
         return Err(BackupError::damaged(FILE, "it names no part"));
     }

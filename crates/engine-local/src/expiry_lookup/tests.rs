@@ -123,17 +123,20 @@ fn memory_is_bounded_during_a_lookup() {
     }
     assert_eq!(sequencer.advance(Wall(10 + max / 2), Mono(0), &stack), Ok(None));
     assert!(expiry_lookup.bound(&mut sequencer, &time, &stack).is_some());
+
     for n in 0..3 * max {
         put_until(&mut sequencer, &stack, 10 * max + n, 10 * max + n);
         assert!(expiry_lookup.bound(&mut sequencer, &time, &stack).is_none());
         assert!(sequencer.expiries() <= 2 * EXPIRIES_MAX);
     }
     assert_eq!(sequencer.horizon(), Some(Wall(10 + max)), "it is not known what comes there");
+
     expiry_lookup.note(FoundExpiries { expiries: Vec::new(), horizon: None });
     expiry_lookup.take(&mut sequencer, &time);
     let horizon = sequencer.horizon().unwrap();
     assert!(horizon > Wall(11 * max) && horizon < Wall(12 * max), "{horizon:?}");
     assert_eq!(time.reachable(Wall(u64::MAX)), Wall(horizon.0 - 1));
+
     let mut turns = 0;
     loop {
         let before = sequencer.expiries();
@@ -146,6 +149,7 @@ fn memory_is_bounded_during_a_lookup() {
     }
     assert!(turns > 1);
     assert_eq!(sequencer.expiries(), EXPIRIES_MAX);
+
     let horizon = sequencer.horizon().unwrap();
     assert_eq!(time.reachable(Wall(u64::MAX)), Wall(horizon.0 - 1));
     assert!(sequencer.latest_expiry() < Some(horizon));
@@ -162,6 +166,7 @@ fn the_nearest_are_found_key_by_key_within_one_instant() {
             // All keys expire at three instants, each with more keys than one lookup finds.
             nearest.offer(Wall(n % 3), &key(n * 37 % 100));
         }
+
         let found = nearest.found();
         assert!(found.expiries.len() <= 10);
         let mut expiries = found.expiries;
@@ -190,6 +195,7 @@ fn the_index_is_bounded_and_requests_a_lookup_when_half_empty() {
     }
     assert_eq!(sequencer.horizon(), Some(Wall(10 + EXPIRIES_MAX as u64)));
     assert_eq!(time.reachable(Wall(u64::MAX)), Wall(9 + EXPIRIES_MAX as u64));
+
     // The indexed keys are not in this map, so their entries are dropped when their time passes.
     let halfway = Wall(10 + EXPIRIES_MAX as u64 / 2);
     assert_eq!(sequencer.advance(halfway, Mono(0), &stack), Ok(None));

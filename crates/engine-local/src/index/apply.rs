@@ -37,6 +37,7 @@ impl Index {
                     break;
                 }
             }
+
             let run = self.write_run(state, cells, pace)?;
             let mut runs = Vec::with_capacity(state.runs.len() + 1);
             if !run.tables.is_empty() {
@@ -70,6 +71,7 @@ impl Index {
         });
         let mut rows = RunWriter::new(self, self.sizes.table_bytes);
         push_cells(&mut rows, state, Family::Rows, cells, pace)?;
+
         let rows = rows.finish(state)?;
         let mut expiries = RunWriter::new(self, self.sizes.table_bytes);
         push_cells(&mut expiries, state, Family::Expiries, expiring.into_iter(), pace)?;
@@ -100,6 +102,7 @@ fn push_cells<'c>(
         name.clear();
         name.push(family as u8);
         name.extend_from_slice(cut(key));
+
         let value = match cell {
             Cell::Live(value) => value,
             Cell::Deleted { .. } if planted::is(Bug::ForgetRemovals) => continue,
@@ -115,6 +118,7 @@ fn push_cells<'c>(
             }
         };
         head.clear();
+
         let rest = match (family, value.expires_at) {
             (Family::Rows, expires_at) if writer.is_separated(value.bytes.len()) => {
                 let pointer = writer.push_value(state, &value.bytes, pace)?;
@@ -134,10 +138,12 @@ fn push_cells<'c>(
         if let Some(extent) = joiner.take() {
             push_extent(writer, state, extent, &mut narrow, pace)?;
         }
+
         let cell = CellRef { key: &name, content: Content::Put(&head, rest) };
         sample.observe(&name, name.len() + value.bytes.len())?;
         writer.push(state, &cell, pace)?;
     }
+
     if let Some(extent) = joiner.take() {
         push_extent(writer, state, extent, &mut narrow, pace)?;
     }
@@ -259,6 +265,7 @@ impl<'a> NarrowExtents<'a> {
             self.bytes += row_bytes(self.below, start)?;
             return Ok(());
         }
+
         let start = start.clone();
         let end = end.clone();
         let mut rows = MergedRows::new(self.below, start, end, Direction::Forward)?;
@@ -344,6 +351,7 @@ impl<'a> ExtentJoiner<'a> {
             self.skipped = 0;
             self.probe_interval = PROBE_INTERVAL_MAX.min(2 * self.probe_interval);
         }
+
         let next = self.next_row_from(from)?;
         let empty = next.is_none_or(|next| next >= *to);
         if empty {

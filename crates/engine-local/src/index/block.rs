@@ -34,6 +34,7 @@ impl BlockBuilder {
             self.first.extend_from_slice(cell.key);
         }
         self.offsets.push(u32::try_from(self.bytes).unwrap_or(u32::MAX));
+
         let (kind, payload): (u8, [&[u8]; 2]) = match cell.content {
             Content::Put(head, rest) => (KIND_PUT, [head, rest]),
             Content::Deleted(end) if is_point(cell.key, end) => (KIND_DELETED_KEY, [&[], &[]]),
@@ -42,6 +43,7 @@ impl BlockBuilder {
         let payload_bytes = payload[0].len() + payload[1].len();
         let mut head = [0; CELL_HEAD_BYTES];
         head[0] = kind;
+
         let key_bytes = u16::try_from(cell.key.len()).unwrap_or(u16::MAX);
         head[1..3].copy_from_slice(&key_bytes.to_le_bytes());
         let length = u32::try_from(payload_bytes).unwrap_or(u32::MAX);

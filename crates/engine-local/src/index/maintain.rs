@@ -82,6 +82,7 @@ impl Index {
             self.fold(state, folded, pace)?;
             return Ok(true);
         }
+
         let step_bytes_max = self.sizes.step_bytes.min(free / 8).max(1);
         match self.next_compaction(state, free) {
             None => Ok(false),
@@ -112,6 +113,7 @@ impl Index {
         if let Some(compaction) = self.eraser.next_compaction(state) {
             return Some(compaction);
         }
+
         let Space { live, hidden, unused } = state.space();
         let slack = self.sizes.slack_bytes;
         let allowed = match self.idle_other_bytes.load(Ordering::Relaxed) {
@@ -121,6 +123,7 @@ impl Index {
                     + slack / IDLE_SLACK_DIVISOR
             }
         };
+
         // Otherwise dead data fills a small disk, and then no write comes that would take it over the threshold.
         let allowed = allowed.min((free / 2).max(live / 4 + slack / IDLE_SLACK_DIVISOR));
         if hidden + unused <= allowed {
@@ -165,6 +168,7 @@ impl Index {
             runs.push(Run { tables, from: Bytes::new() });
         }
         runs.extend_from_slice(&state.runs[at.end..]);
+
         let draining = state.draining;
         let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, draining, checkpoint)?;
@@ -216,6 +220,7 @@ impl Index {
             dead_before: state.checkpoint.committed.time.minus(EXPIRED_RETENTION),
         };
         step.run(state, pace)?;
+
         let DrainStep { tables, rest, from, .. } = step;
         let mut merged = base.tables[..done].to_vec();
         merged.extend(tables.finish(state)?);
@@ -232,6 +237,7 @@ impl Index {
             }
         }
         runs.push(Run { tables: merged, from: Bytes::new() });
+
         let draining = if ended { 0 } else { state.draining };
         let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, draining, checkpoint)?;
@@ -264,6 +270,7 @@ impl Index {
             *table = self.rewrite_without_file(state, table, file, &mut moved, pace)?;
         }
         moved.finish(state)?;
+
         let checkpoint = state.checkpoint.clone();
         self.publish(state, runs, 0, checkpoint)?;
         Ok(true)
@@ -298,6 +305,7 @@ impl Index {
             tables.push(state, &cell, pace)?;
             cursor.step()?;
         }
+
         tables.add_hidden_bytes(table.info.hidden_bytes);
         let rewritten = tables.finish(state)?.pop();
         rewritten.ok_or_else(|| IndexError::Failed("a table of the index has no cells".to_owned()))
@@ -439,6 +447,7 @@ impl DrainStep<'_> {
                 self.tables.add_existing_table(table)?;
                 continue;
             }
+
             // Merge up to the next file that might be moved into the base unchanged.
             let firsts = self.drained.iter().flat_map(|run| &run.tables);
             let firsts = firsts.map(|table| &table.info.first).filter(|first| **first > key);
@@ -511,6 +520,7 @@ impl DrainStep<'_> {
         if info.first != *key || info.extents > 0 || info.last >= *until || !large_enough {
             return Ok(false);
         }
+
         for (at, other) in self.drained.iter().enumerate() {
             let mut cursor = Cursor::new(other, Direction::Forward);
             cursor.seek(&info.first)?;

@@ -93,6 +93,7 @@ impl Manifest {
             put_u64(into, committed.revision);
             put_u64(into, committed.time.0);
         }
+
         put_u64(into, u64::from(self.draining));
         put_u64(into, self.runs.len() as u64);
         for run in &self.runs {
@@ -102,6 +103,7 @@ impl Manifest {
                 encode_table(table, into);
             }
         }
+
         put_u64(into, self.values.len() as u64);
         for ValuesInfo { id, bytes } in &self.values {
             put_u64(into, *id);
@@ -128,6 +130,7 @@ fn encode_table(table: &TableInfo, into: &mut Vec<u8>) {
     for number in [id, bytes, puts, put_bytes, extents, hidden_bytes] {
         put_u64(into, *number);
     }
+
     for section in [map, filter] {
         for number in [section.at, section.bytes, section.checksum] {
             put_u64(into, number);
@@ -135,6 +138,7 @@ fn encode_table(table: &TableInfo, into: &mut Vec<u8>) {
     }
     put_slice(into, first);
     put_slice(into, last);
+
     // No extents are encoded as an empty hull; a real hull is never empty.
     let (start, end) = hull.clone().unwrap_or_default();
     put_slice(into, &start);
@@ -160,6 +164,7 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
     if xxhash_rust::xxh3::xxh3_64(rest) != u64::from_le_bytes(*checksum) {
         return Err(Unreadable::Damaged);
     }
+
     let mut decoder = Decoder { rest };
     let magic = decoder.take(MAGIC.len()).ok_or(Unreadable::Damaged)?;
     let format = decoder.u32().ok_or(Unreadable::Damaged)?;
@@ -169,6 +174,7 @@ fn decode_copy(copy: &[u8]) -> Result<Manifest, Unreadable> {
     if format > FORMAT {
         return Err(Unreadable::Newer(format));
     }
+
     // The rest of the head is the zero field and the length of the content.
     decoder.take(12).ok_or(Unreadable::Damaged)?;
     let manifest = decoder.manifest().ok_or(Unreadable::Damaged)?;
@@ -229,6 +235,7 @@ impl<'a> Decoder<'a> {
         let runs = self.list(|decoder| {
             Some(RunInfo { from: decoder.bytes()?, tables: decoder.list(Decoder::table)? })
         })?;
+
         // Without a base there is nothing to merge into.
         let is_valid = (draining as usize) < runs.len();
         let values = self.values(|id, bytes| ValuesInfo { id, bytes })?;

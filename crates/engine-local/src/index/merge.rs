@@ -152,6 +152,7 @@ impl<'a> MergedRows<'a> {
         if self.heap.get(at).is_some_and(ended) {
             self.heap.swap_remove(at);
         }
+
         loop {
             let mut first = at;
             for child in [2 * at + 1, 2 * at + 2] {
@@ -250,6 +251,7 @@ impl<'a> MergedCells<'a> {
                     if start >= end {
                         continue;
                     }
+
                     match &mut self.open {
                         Some((_, open_end)) if start <= *open_end => {
                             if *open_end < end {

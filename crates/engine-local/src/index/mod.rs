@@ -204,6 +204,7 @@ impl Index {
             draining: 0,
             values: Vec::new(),
         };
+
         // In this order: until the new manifest is in place, the old one and its files are whole.
         if disk.list()?.iter().any(|name| name == FILE_NEW) {
             disk.remove(FILE_NEW)?;
@@ -227,6 +228,7 @@ impl Index {
         let mut values: Vec<_> =
             values.into_iter().map(|info| Values::new(info, disk.clone())).collect();
         values.sort_unstable_by_key(|values| values.info.id);
+
         let table = |info| Table::new(info, disk.clone(), block_cache.clone(), meta_cache.clone());
         let runs: Vec<Run> = runs
             .into_iter()
@@ -235,12 +237,14 @@ impl Index {
                 tables: tables.into_iter().map(table).collect(),
             })
             .collect();
+
         let view = Arc::new(IndexView::new(
             checkpoint.clone(),
             runs.clone(),
             values.clone(),
             block_cache.clone(),
         ));
+
         let state = State {
             checkpoint,
             next_id,
@@ -253,6 +257,7 @@ impl Index {
             obsolete_values: Vec::new(),
             failed: None,
         };
+
         let view = Mutex::new(view);
         let state = Mutex::new(state);
         let sizes = Sizes::for_layers_of(options.layer_bytes);
@@ -291,6 +296,7 @@ impl Index {
         if let Some(failed) = &state.failed {
             return Err(failed.clone());
         }
+
         let first_id = state.next_id;
         let mut result = change(&mut state);
         state.written.clear();
@@ -301,6 +307,7 @@ impl Index {
         {
             result = Err(error);
         }
+
         if let Err(error) = &result
             && !is_recoverable(error)
         {
@@ -352,6 +359,7 @@ impl Index {
                 values: values.iter().map(|values| values.info).collect(),
             },
         )?;
+
         let tables = runs.iter().flat_map(|run| &run.tables);
         let tables = tables.map(|table| (table.info.id, table.info.bytes));
         let files = tables.chain(values.iter().map(|values| (values.info.id, values.info.bytes)));
@@ -363,6 +371,7 @@ impl Index {
         let view =
             Arc::new(IndexView::new(checkpoint.clone(), runs.clone(), values.clone(), block_cache));
         *self.view.lock() = view.clone();
+
         let before = std::mem::replace(&mut state.runs, runs);
         let kept: Vec<u64> =
             state.runs.iter().flat_map(|run| &run.tables).map(|table| table.info.id).collect();
@@ -373,6 +382,7 @@ impl Index {
                 state.obsolete.push(table.clone());
             }
         }
+
         // A file is removed only when its list has the last reference to it.
         drop(before);
         state.values = values;
@@ -446,6 +456,7 @@ fn read_manifest_file(disk: &dyn Disk) -> Result<Vec<u8>, IndexError> {
     if length > MANIFEST_BYTES_MAX {
         return Err(unreadable(Unreadable::Damaged));
     }
+
     let length = usize::try_from(length).map_err(|_| unreadable(Unreadable::Damaged))?;
     let mut bytes = vec![0; length];
     file.read_at(&mut bytes, 0).map_err(reading)?;
@@ -486,6 +497,7 @@ fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
         .chain(manifest.values.iter().map(|info| values::file_name(info.id)))
         .collect();
     named.sort_unstable();
+
     let mut present = 0;
     let mut leftovers = Vec::new();
     for name in disk.list()? {
@@ -495,6 +507,7 @@ fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
             leftovers.push(name);
         }
     }
+
     named.dedup();
     if present < named.len() {
         let missing = named.len() - present;
@@ -505,6 +518,7 @@ fn sweep(disk: &dyn Disk, manifest: &Manifest) -> Result<(), IndexError> {
         // manifest must not be removed before it is.
         disk.sync_folder()?;
     }
+
     for name in leftovers {
         disk.remove(&name)?;
     }

@@ -198,6 +198,7 @@ impl<'a> Cursor<'a> {
                 self.current = Some(block.entry(at)?);
                 return Ok(());
             }
+
             self.block = None;
             self.block_at += 1;
             self.entry_at = 0;
@@ -232,6 +233,7 @@ impl<'a> Cursor<'a> {
             let Some(block) = self.load()? else { return Ok(()) };
             self.entry_at = block.count() - 1;
         }
+
         self.current = self.entry()?;
         self.clip_to_from();
         Ok(())
@@ -255,6 +257,7 @@ impl<'a> Cursor<'a> {
             self.meta = None;
             self.block = None;
         }
+
         let Some(meta) = self.meta()? else { return Ok(()) };
         let block_at = meta.block_before(key, starts);
         if block_at != self.block_at {

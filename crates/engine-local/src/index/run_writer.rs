@@ -79,6 +79,7 @@ impl<'a> RunWriter<'a> {
         if self.open_bytes() >= self.table_bytes {
             self.end_table()?;
         }
+
         let writer = match &mut self.writer {
             Some(writer) => writer,
             none => {

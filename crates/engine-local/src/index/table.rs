@@ -246,6 +246,7 @@ impl Table {
         if head != head_of(MAGIC, self.info.id) {
             return Err(self.damaged(0));
         }
+
         let map = self.section(&*file, self.info.map)?;
         let filter = self.section(&*file, self.info.filter)?;
         if filter.is_empty() || filter.len() % filter::LINE_BYTES != 0 {
@@ -282,6 +283,7 @@ impl Table {
             self.check(&block, section)?;
             return Block::new(block);
         }
+
         let end = section.at.saturating_add(bytes as u64);
         let next = (index + 1..meta.blocks()).map_while(|index| meta.block_entry(index));
         let fits = |(next, _): &(Section, &[u8])| next.at.saturating_add(next.bytes) <= end;

@@ -134,12 +134,14 @@ fn check(view: &IndexView, map: &Map, keys: u64) {
         let expires_at = map.get(&key).and_then(|value| value.expires_at);
         assert_eq!(view.expiry(&key).unwrap(), expires_at, "{key:?}");
     }
+
     let mut ranges = vec![KeyRange::all()];
     for number in (0..keys).step_by(usize::try_from(keys / 8).unwrap_or(1)) {
         ranges.push(KeyRange { start: key(number), end: None });
         ranges.push(KeyRange::new(key(number), key(number + number % 40)));
         ranges.push(KeyRange::new(Bytes::new(), key(number)));
     }
+
     for range in &ranges {
         let mut wanted = expected(map, range);
         assert_eq!(rows(view, range, Direction::Forward).unwrap(), wanted, "{range:?}");
@@ -193,10 +195,12 @@ fn figures(index: &Index) -> Figures {
             figures.disk_bytes += table.info.bytes;
         }
     }
+
     for values in view.values() {
         figures.files += 1;
         figures.disk_bytes += values.info.bytes;
     }
+
     let state = index.state.lock();
     let obsolete = state.obsolete_values.iter().map(|values| values.info.bytes);
     figures.obsolete_bytes =

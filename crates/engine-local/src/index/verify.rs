@@ -89,6 +89,7 @@ fn verify_table(
             if !meta.may_hold(filter::hash(&entry.key)) {
                 return Err(malformed(table, "a key is missing from its filter").into());
             }
+
             match &entry.item {
                 Item::Put(payload) => {
                     puts += 1;
@@ -102,6 +103,7 @@ fn verify_table(
         }
         verified.blocks += 1;
     }
+
     let info = &table.info;
     if (puts, extents, &last, &refs) != (info.puts, info.extents, &info.last, &info.refs) {
         return Err(malformed(table, "it holds other cells than the manifest says").into());
@@ -122,6 +124,7 @@ fn verify_entry(
     if entry.key < *reached {
         return Err(malformed(table, "its cells are out of order"));
     }
+
     *reached = match &entry.item {
         Item::Put(payload) => {
             if Family::Rows.has(&entry.key) {

@@ -116,6 +116,7 @@ impl Rows<'_> {
             let end = std::mem::take(end);
             self.state = ScanState::Open(MergedRows::new(&self.view.runs, start, end, *direction)?);
         }
+
         let ScanState::Open(merged) = &mut self.state else { return Ok(None) };
         match merged.next_row()? {
             Some((key, payload)) => {

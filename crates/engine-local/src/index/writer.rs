@@ -98,12 +98,14 @@ impl TableWriter {
             let what = "a key or row is longer than an index file can store";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
         }
+
         if self.block.bytes() + bytes > self.block_bytes {
             self.end_block()?;
         }
         if self.info.first.is_empty() {
             self.info.first = Bytes::copy_from_slice(key);
         }
+
         self.hashes.push(filter::hash(key));
         self.block.push(cell, &mut self.pending);
         match cell.content {
@@ -124,6 +126,7 @@ impl TableWriter {
                 });
             }
         }
+
         self.last.clear();
         self.last.extend_from_slice(key);
         Ok(())

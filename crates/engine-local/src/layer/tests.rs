@@ -79,6 +79,7 @@ fn check_invariants(layer: &Layer) -> Result<(), TestCaseError> {
             );
         }
     }
+
     let bytes: usize = layer.iter().map(|(key, cell)| super::cost(key.len(), cell)).sum();
     prop_assert!(bytes <= layer.bytes(), "more is seen than there is");
     Ok(())

@@ -151,6 +151,7 @@ impl Node {
             }
             return;
         }
+
         let at = match self.entries.search(keys, key) {
             Ok(at) => at,
             Err(0) => {
@@ -179,6 +180,7 @@ impl Node {
             self.put(keys, at, slot, child);
             return None;
         }
+
         // Keys inserted in order leave their nodes full.
         let middle = if at == NODE_MAX { NODE_MAX } else { NODE_MAX / 2 };
         let mut right = Self::default();
@@ -230,6 +232,7 @@ impl NodeEntries {
             Ordering::Greater => return Err(self.len),
             Ordering::Equal => {}
         }
+
         let head = head(&key[self.shared..]);
         let first = self.heads[..self.len].partition_point(|other| *other < head);
         let equal_heads = self.heads[first..self.len].partition_point(|other| *other == head);
@@ -434,6 +437,7 @@ mod tests {
             path.advance();
         }
         assert_eq!(forward, model.values().copied().collect::<Vec<_>>());
+
         let mut backward = Vec::new();
         let mut path = tree.end();
         while path.retreat() {
@@ -451,6 +455,7 @@ mod tests {
         for child in &node.children {
             check_node(child, arena, false);
         }
+
         let keys_of = |node: &Node| {
             let slots = node.entries.slots[..node.entries.len].to_vec();
             slots.into_iter().map(|slot| arena.key(slot)).collect::<Vec<_>>()

@@ -114,6 +114,7 @@ pub(crate) fn verify(bytes: &[u8], salt: u64) -> Option<Header> {
     if !is_valid && !planted::is(Bug::SkipFrameChecksum) {
         return None;
     }
+
     let kind = match header[12] {
         1 => Kind::Opening,
         2 => Kind::Plans,

@@ -232,6 +232,7 @@ impl Log {
         let segment_pool =
             SegmentPool::new(disk, store_id, options, recovered.begun, recovered.ready);
         segment_pool.note_indexed(from.segment);
+
         let last_revision = opened.last.map_or(0, |last| last.revision);
         let file = Arc::clone(&last_segment.file);
         let size = last_segment.header.bytes;
@@ -389,6 +390,7 @@ impl Log {
         if !planted::is(Bug::BelieveShortWrite) {
             written?;
         }
+
         let length = bytes.len() as u64;
         debug_assert_eq!(length % ALIGNMENT as u64, 0, "frames are padded");
         self.segment_pool.counters.bytes_written.fetch_add(length, Ordering::Relaxed);
@@ -443,6 +445,7 @@ impl Log {
         if !pool.is_erased(self.end.segment) {
             return false;
         }
+
         let next = self.end.segment + 1;
         match pool.next(next) {
             // Commits that are on their way have been promised the rest of this segment.

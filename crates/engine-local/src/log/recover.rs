@@ -70,6 +70,7 @@ pub(crate) fn recover<E: From<LogError>>(
     {
         cut.apply()?;
     }
+
     if !planted::is(Bug::ShowUnsyncedTail) {
         make_durable(&**disk, &mut walker, &unsynced)?;
     }
@@ -147,6 +148,7 @@ fn read<E: From<LogError>>(
         } else if header.kind == Kind::Record {
             visit_record(walker.payload(&header)?);
         }
+
         opened.bytes += header.frame_bytes() as u64;
         if unsynced.segment != walker.at.segment {
             let Position { segment, offset, .. } = walker.at;
@@ -159,6 +161,7 @@ fn read<E: From<LogError>>(
             walker.turn()?;
         }
     }
+
     let cut = end(&mut walker, files.last)?;
     opened.torn_bytes = cut.as_ref().map_or(0, |cut| cut.bytes);
     opened.clean = closed && opened.torn_bytes == 0;
@@ -184,6 +187,7 @@ impl Files {
         if last < from.segment {
             return Err(LogError::short(segment::name(from.segment), 0, from));
         }
+
         let first = numbers.first().copied().unwrap_or(0).min(from.segment);
         for (expected, number) in (first..).zip(&numbers) {
             if *number != expected {
@@ -215,6 +219,7 @@ fn walk_to(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<W
     if from.offset == FRAMES_START {
         return Ok(walker);
     }
+
     walker.at.chain = first.map_or(0, |first| first.previous);
     while walker.at.offset < from.offset {
         let Some(header) = walker.peek()? else {
@@ -230,6 +235,7 @@ fn walk_to(disk: &Arc<dyn Disk>, store_id: [u8; 16], from: Position) -> Result<W
         };
         walker.pass(&header);
     }
+
     if walker.at != from {
         let what =
             "the index does not belong to this log: its checkpoint is not where a frame ends";
@@ -255,6 +261,7 @@ fn replay_plans<E: From<LogError>>(
             Self::Bytes(malformed)
         }
     }
+
     let offset = walker.at.offset;
     let payload = walker.payload(header)?;
     let read = frame::decode_plans(payload, header.revision, &mut |plan| {
@@ -266,6 +273,7 @@ fn replay_plans<E: From<LogError>>(
         opened.plans += 1;
         visit(plan).map_err(Stop::Visit)
     });
+
     let name = &walker.segment.name;
     read.map_err(|stop| match stop {
         Stop::Bytes(malformed) => LogError::malformed(name, offset, malformed).into(),
@@ -397,6 +405,7 @@ fn rewrite_frames(segment: &mut SegmentReader, unsynced: &UnsyncedTail) -> Resul
     if planted::is(Bug::TrustWhatIsShown) {
         return Ok(());
     }
+
     let file = Arc::clone(&segment.file);
     let mut at = unsynced.from;
     while at < unsynced.to {

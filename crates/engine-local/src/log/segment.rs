@@ -82,6 +82,7 @@ impl SegmentHeader {
         header.extend_from_slice(&MAGIC);
         let version = if self.bytes > VERSION_1_BYTES_MAX { VERSION } else { 1 };
         header.extend_from_slice(&version.to_le_bytes());
+
         let flags = if self.used_before { FLAG_USED_BEFORE } else { 0 };
         header.extend_from_slice(&flags.to_le_bytes());
         header.extend_from_slice(&self.store_id);
@@ -107,6 +108,7 @@ impl SegmentHeader {
         if number(56, 8) != xxh3_64(part(0, 56)) {
             return Err(damaged(0, "the checksum of its header does not match"));
         }
+
         // The checksum has the same position in every version, so a newer version can be distinguished from damage.
         let version = number(8, 4) as u32;
         if version > VERSION {
@@ -118,6 +120,7 @@ impl SegmentHeader {
                 "its header is followed by bytes that should be zero",
             ));
         }
+
         let mut store_id = [0; 16];
         store_id.copy_from_slice(part(16, 16));
         let used_before = number(12, 4) as u32 & FLAG_USED_BEFORE != 0;
@@ -150,6 +153,7 @@ pub(crate) fn fill(
         }
         _ => {}
     }
+
     let file = disk.create(unfinished)?;
     let zeros = vec![0; PIECE_BYTES];
     let mut at = 0;
@@ -167,6 +171,7 @@ pub(crate) fn fill(
             file.sync().map_err(PrepareError::Sync)?;
         }
     }
+
     file.write_at(&header.encode(), 0)?;
     if planted::is(Bug::ForgetSegmentHeader) {
         return Ok(());
@@ -253,12 +258,14 @@ impl SegmentReader {
             }
             other => other.map_err(LogError::io(&name))?,
         };
+
         let length = file.length().map_err(LogError::io(&name))?;
         let mut bytes = vec![0; HEADER_BYTES];
         if length < FRAMES_START {
             return Err(LogError::damaged(&name, length, "it ends within its header"));
         }
         file.read_at(&mut bytes, 0).map_err(LogError::io(&name))?;
+
         let header = SegmentHeader::decode(&name, &bytes)?;
         if header.number != number {
             let what = format!("it says it is segment {}", header.number);

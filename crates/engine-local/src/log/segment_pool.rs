@@ -192,6 +192,7 @@ impl SegmentPool {
         if let Some(reason) = &state.broken {
             return Err(io::Error::other(reason.clone()));
         }
+
         let is_ready = state.ready.get(&number).is_some_and(|ready| *ready >= bytes_min);
         if is_ready || state.begun.contains_key(&number) {
             return Ok(());
@@ -211,6 +212,7 @@ impl SegmentPool {
             self.work();
             return;
         }
+
         let mut worker = self.worker.lock();
         let mut state = self.state.lock();
         if state.is_worker_running || self.stop.load(Ordering::SeqCst) {
@@ -218,6 +220,7 @@ impl SegmentPool {
         }
         state.is_worker_running = true;
         drop(state);
+
         let segment_pool = Arc::clone(self);
         let builder = std::thread::Builder::new().name("log-segments".to_owned());
         match builder.spawn(move || segment_pool.serve()) {
@@ -275,6 +278,7 @@ impl SegmentPool {
                 break;
             }
         }
+
         let more = released_below > state.released_below;
         state.released_below = released_below;
         state.trim |= more;
@@ -345,6 +349,7 @@ impl SegmentPool {
                 state.pins.remove(&number);
             }
         }
+
         let waits = state.begun.range(..state.released_below).count() > SPARE_MAX
             || self.starts_erased(&state);
         state.trim |= waits;
@@ -369,6 +374,7 @@ impl SegmentPool {
         state.wanted = None;
         let ready = state.ready.remove(&number).filter(|ready| *ready >= bytes_min);
         drop(state);
+
         let bytes = match ready {
             Some(bytes) => bytes,
             None => self
@@ -394,6 +400,7 @@ impl SegmentPool {
         });
         state.preallocating = wanted.map(|wanted| wanted.number);
         drop(state);
+
         let done = match wanted {
             Some(wanted) => self.create_segment(wanted).map(|bytes| {
                 self.state.lock().ready.insert(wanted.number, bytes);
@@ -452,6 +459,7 @@ impl SegmentPool {
             bytes: wanted.bytes,
             used_before: true,
         };
+
         let count = |bytes| self.counters.bytes_prepared.fetch_add(bytes, Ordering::Relaxed);
         loop {
             let Some((old, bytes)) = self.take_oldest(0) else {
@@ -460,6 +468,7 @@ impl SegmentPool {
                 count(header.bytes);
                 break;
             };
+
             let fits = bytes >= wanted.bytes && bytes <= self.options.max_bytes.max(wanted.bytes);
             if fits && !self.is_erased(old) {
                 header.bytes = bytes;

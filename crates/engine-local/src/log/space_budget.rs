@@ -95,6 +95,7 @@ impl SpaceBudget {
             if fits && (frees || state.left - total >= state.size / 2) {
                 return false;
             }
+
             let number = state.segment + 1;
             drop(state);
             let bytes_min = FRAMES_START + total + RESERVED_BYTES + SLACK_BYTES;
@@ -108,6 +109,7 @@ impl SpaceBudget {
                 NextSegment::Broken => return false,
                 NextSegment::Ready(_) | NextSegment::Preallocating | NextSegment::Absent => {}
             }
+
             if fits && !self.segment_pool.lacks_room() {
                 // Request preallocation, unless that has failed before.
                 self.segment_pool.want(number, self.next_size());
@@ -115,10 +117,12 @@ impl SpaceBudget {
                     return false;
                 }
             }
+
             let bytes_min = if fits { self.segment_pool.options.first_bytes } else { bytes_min };
             if self.is_still_full(bytes_min) {
                 return true;
             }
+
             if self.segment_pool.prepare(number, bytes_min, self.next_size()).is_err() {
                 if !self.segment_pool.lacks_room() {
                     // Not a full disk: the next write meets the same error and reports it.

@@ -106,6 +106,7 @@ pub(crate) fn remains(segment: &mut SegmentReader, from: u64) -> Result<Option<u
         let end = claim.map(|length| from + frame::frame_bytes(length) as u64);
         return Ok(end.map(|end| end.min(segment.header.bytes)));
     }
+
     let mut end = None;
     let mut at = from;
     while at < segment.header.bytes {

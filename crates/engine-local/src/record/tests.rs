@@ -135,6 +135,7 @@ fn a_put_costs_little() {
             value: Some(Value { bytes: Bytes::from_static(b"value"), revision, expires_at: None }),
         }],
     };
+
     let mut base = DeltaBase { revision: 1_000_000, time: Wall(0) };
     let mut bytes = Vec::new();
     encode_plan_after(&put(1_000_000), &mut base, &mut bytes);

@@ -41,6 +41,7 @@ async fn write(engine: &Local, clock: &Clock, writer: u64) -> (u64, Option<Commi
             let cancelled = engine.commit(transaction);
             tokio::select! { biased; _ = cancelled => {}, () = std::future::ready(()) => {} }
         }
+
         if let Err(error) = engine.commit(transaction).await {
             return (number - 1, Some(error));
         }
@@ -77,6 +78,7 @@ async fn every_commit_gets_a_correct_result() {
         let writing = join_all((0..WRITERS).map(|writer| write(&engine, &clock, writer)));
         let (answers, ()) = tokio::join!(writing, closing);
         assert_eq!(engine.failed(), None);
+
         drop(engine);
         let found = last(folder.path(), &clock).await;
         for (writer, ((accepted, error), found)) in answers.into_iter().zip(found).enumerate() {

@@ -41,6 +41,7 @@ async fn fill(dir: &Path) -> Arc<Local> {
         let numbers = (round * 10..round * 10 + 20)
             .map(|n| put(&format!("row/{n:02}"), &format!("{n} of {round}")));
         write(&engine, numbers.collect()).await.unwrap();
+
         let range = KeyRange::new(key("row/12"), key("row/15"));
         write(&engine, vec![Write::DeleteRange { range }]).await.unwrap();
         if round == 0 {
@@ -52,11 +53,13 @@ async fn fill(dir: &Path) -> Arc<Local> {
             };
             write(&engine, (0..LARGE_VALUES).map(put).collect()).await.unwrap();
         }
+
         let expires_at = Some(LATE);
         let lease = Write::Put { key: key("lease"), value: key("held"), expires_at };
         write(&engine, vec![lease, Write::Add { key: key("count"), delta: 2 }]).await.unwrap();
         engine.close().await;
     }
+
     let engine = open(dir, &clock);
     let soon = Some(now(&clock).plus(Duration::from_secs(60)));
     let brief = Write::Put { key: key("brief"), value: key("v"), expires_at: soon };
@@ -135,6 +138,7 @@ async fn check(engine: &Local) {
     assert_eq!(text(engine, "large").await.unwrap().len(), 6 * 1_700);
     assert_eq!(get(engine, "lease").await.unwrap().expires_at, Some(LATE));
     assert_eq!(get(engine, "count").await.unwrap().bytes, 6_i64.to_le_bytes()[..]);
+
     let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
     let range = KeyRange::prefix("log/");
     let stamped = snapshot.scan(&range, 9, Direction::Forward).await.unwrap();

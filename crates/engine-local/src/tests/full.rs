@@ -101,6 +101,7 @@ async fn a_full_disk_at_the_end_of_a_segment_refuses_writes_and_takes_deletes() 
         for number in 0..written {
             commit(&engine, &mut driver, vec![put(&name(number), &value)]).unwrap();
         }
+
         // Not quite full: only another segment does not fit.
         disk.set_capacity(disk.used_bytes() + 12 * 1024);
         let mut taken = written;
@@ -114,16 +115,19 @@ async fn a_full_disk_at_the_end_of_a_segment_refuses_writes_and_takes_deletes() 
         assert!(matches!(&refusal, CommitError::Full(why) if why.contains("free some space")));
         assert_eq!(engine.failed(), None);
         assert!(get(&engine, &name(taken - 1)).is_some(), "reads go on");
+
         for number in 0..taken {
             let delete = vec![Write::Delete { key: key(&name(number)) }];
             commit(&engine, &mut driver, delete).unwrap();
             assert_eq!(get(&engine, &name(number)), None);
         }
+
         let all = Write::DeleteRange { range: KeyRange::prefix(Bytes::from_static(b"k/")) };
         commit(&engine, &mut driver, vec![all]).unwrap();
         // Deletes free space eventually: the data they made obsolete is removed with the next checkpoint.
         driver.seal();
         while driver.turn() || driver.checkpoint() {}
+
         // As soon as there is space, writes work again.
         disk.set_capacity(u64::MAX);
         for number in 0..300 {
@@ -147,6 +151,7 @@ async fn no_mixture_of_commits_stops_a_store_on_a_full_disk() {
             if number == 20 + seed {
                 disk.set_capacity(disk.used_bytes() + (seed as u64 % 5) * 4_096);
             }
+
             let at = format!("k/{:02}", dice % 40);
             let write = match dice % 7 {
                 0 => Write::Delete { key: key(&at) },
@@ -159,6 +164,7 @@ async fn no_mixture_of_commits_stops_a_store_on_a_full_disk() {
                 Err(CommitError::Full(_)) => refused += 1,
                 Err(error) => panic!("seed {seed}, commit {number}: {error}"),
             }
+
             if dice % 50 == 0 {
                 driver.seal();
                 driver.turn();
@@ -182,6 +188,7 @@ async fn a_clean_close_leaves_no_step_of_time_unwritten() {
         commit(&engine, &mut driver, puts.collect()).unwrap();
         let mut watch = engine.watch(KeyRange::all());
         driver.close();
+
         let reported = watch.changed().now_or_never().unwrap_or_default();
         drop(engine);
         let (engine, _driver) = open(&disk);
@@ -204,6 +211,7 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
         let options = Options { reserve_bytes: Some(reserve * 1024), ..options() };
         let (engine, mut driver) =
             Local::open_with_driver(Arc::new(disk.clone()), clock.clone(), options).unwrap();
+
         // The same keys again and again: much log, little index.
         let write = |number: usize| match number % 10 {
             0 => Write::Delete { key: key(&format!("k/{:02}", number % 7)) },
@@ -213,6 +221,7 @@ async fn a_full_store_frees_its_own_log_while_it_is_written_to() {
             commit(&engine, &mut driver, vec![write(number)]).unwrap();
         }
         disk.set_capacity(disk.used_bytes() + room * 1024);
+
         let mut refused = 0;
         let mut taken = 0;
         for number in 0..2_000 {
@@ -240,6 +249,7 @@ async fn the_retained_log_is_released_when_the_disk_is_full() {
         for number in 0..400 {
             commit(&engine, &mut driver, write(number)).unwrap();
         }
+
         driver.seal();
         driver.turn();
         checkpoint(&mut driver);
@@ -249,6 +259,7 @@ async fn the_retained_log_is_released_when_the_disk_is_full() {
             (engine, driver) = open(&disk);
         }
         disk.set_capacity(disk.used_bytes() + 12 * 1024);
+
         let mut number = 0;
         while let Ok(_taken) = commit(&engine, &mut driver, write(number)) {
             number += 1;
@@ -274,6 +285,7 @@ async fn a_time_step_without_space_rejects_only_dependent_commits() {
         commit(&engine, &mut driver, vec![put_until(&long(number), due)]).unwrap();
     }
     commit(&engine, &mut driver, vec![put("stays", "1"), put("goes", "1")]).unwrap();
+
     let named = Transaction {
         id: Some(CommitId([7; 16])),
         writes: vec![put("named", "1")],
@@ -293,6 +305,7 @@ async fn a_time_step_without_space_rejects_only_dependent_commits() {
     };
     let delete = |at: &str| vec![Write::Delete { key: key(at) }];
     assert_eq!(submit(&engine, &mut driver, named), Ok(done));
+
     submit(&engine, &mut driver, Transaction::default()).unwrap();
     submit(&engine, &mut driver, reading("stays", Vec::new())).unwrap();
     submit(&engine, &mut driver, reading("stays", delete("goes"))).unwrap();
@@ -332,6 +345,7 @@ async fn deleted_rows_free_their_space_while_small_commits_go_on() {
         checkpoint(&mut driver);
     }
     assert!(disk.used_bytes() > 1_200_000);
+
     let clear = Write::DeleteRange { range: KeyRange::prefix("row/") };
     commit(&engine, &mut driver, vec![clear]).unwrap();
     for _ in 0..35 {

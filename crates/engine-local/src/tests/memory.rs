@@ -22,6 +22,7 @@ async fn layers_stay_within_their_limits_under_heavy_writes() {
         batch_bytes_max: BATCH_BYTES,
         ..Options::default()
     };
+
     let engine = Local::open(folder.path(), clock(), options.clone()).unwrap();
     let value = "x".repeat(400);
     for round in 0..200 {
@@ -37,6 +38,7 @@ async fn layers_stay_within_their_limits_under_heavy_writes() {
         assert!(stack.active.bytes() <= bound, "round {round}: {}", stack.active.bytes());
         assert!(sealed <= bound, "round {round}: {sealed}");
     }
+
     let figures = engine.stats();
     assert!(figures.checkpoints > 10, "{figures:?}");
     engine.close().await;

@@ -43,6 +43,7 @@ async fn newer_early_and_damaged_folders_are_left_alone() {
     fs::write(&format, "outrigger-local 3 0\n").unwrap();
     let error = refused(folder.path());
     assert!(matches!(error, OpenError::NewerFormat { found: 3, known: 2, .. }), "{error}");
+
     fs::write(&format, "outrigger-local 1\n").unwrap();
     let error = refused(folder.path());
     assert!(matches!(error, OpenError::EarlyFormat { found: 1, .. }), "{error}");
@@ -106,6 +107,7 @@ async fn a_full_disk_takes_deletes_only_and_recovers() {
     assert!(matches!(&refusal, Err(CommitError::Full(why)) if why.contains("free some space")));
     let mixed = vec![Write::Delete { key: super::key("b") }, put("c", "1")];
     assert!(matches!(write(&engine, mixed).await, Err(CommitError::Full(_))));
+
     write(&engine, vec![Write::Delete { key: super::key("a") }]).await.unwrap();
     assert_eq!(text(&engine, "a").await, None);
     assert_eq!(text(&engine, "b").await.as_deref(), Some("1"));
@@ -121,11 +123,13 @@ async fn a_full_store_can_be_drained() {
     let clock = clock();
     let system = nix::sys::statvfs::statvfs(folder.path()).unwrap();
     let free = system.blocks_available() * system.fragment_size();
+
     // (the reserve, whether a commit that makes room is accepted)
     for (reserve_bytes, taken) in [(free / 2 * 3, true), (free * 4, false)] {
         let full = Options { reserve_bytes: Some(reserve_bytes), ..Options::default() };
         let engine = Local::open(folder.path(), clock.clone(), full).unwrap();
         assert!(matches!(write(&engine, vec![put("a", "1")]).await, Err(CommitError::Full(_))));
+
         for _ in 0..3 {
             let writes = vec![put("cursor", "1"), Write::Delete { key: super::key("message") }];
             let drain = Transaction { writes, makes_room: true, ..Transaction::default() };

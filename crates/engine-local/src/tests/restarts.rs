@@ -17,6 +17,7 @@ async fn data_survives_a_restart_and_revisions_continue() {
             let counter = get(&engine, "n").await.unwrap().bytes;
             assert_eq!(counter, i64::from(round).to_le_bytes()[..]);
         }
+
         let writes = vec![
             put("round", &round.to_string()),
             put("gone", "1"),
@@ -69,6 +70,7 @@ async fn a_visible_revision_is_never_reused() {
     let soon = now(&clock).plus(Duration::from_millis(5));
     write(&engine, vec![put_until("a", soon)]).await.unwrap();
     clock.advance_ms(5);
+
     // The time step that removed the key was visible, but need not be on disk.
     let seen = engine.snapshot(Level::Linearizable).await.unwrap().revision();
     engine.close().await;
@@ -90,9 +92,11 @@ async fn a_closed_engine_returns_unavailable() {
         write(&engine, vec![put("a", "1")]).await,
         Err(outrigger_keyspace::CommitError::Unavailable(_))
     ));
+
     for level in [Level::Linearizable, Level::Local, Level::AtLeast(99)] {
         assert!(matches!(engine.snapshot(level).await, Err(ReadError::Unavailable(_))));
     }
+
     // Readers keep the folder locked until they are dropped.
     assert_eq!(snapshot.get(b"a").await, Ok(None));
     drop(snapshot);
@@ -109,6 +113,7 @@ async fn bounds_longer_than_any_key_do_no_harm() {
     write(&engine, vec![put("a", "1"), put("bb", "1"), put("c", "1"), put("d", "1")])
         .await
         .unwrap();
+
     let range = KeyRange::new(long.clone(), "d");
     write(&engine, vec![Write::DeleteRange { range }]).await.unwrap();
     let range = KeyRange::new("a", long);

@@ -121,6 +121,7 @@ async fn a_small_commit_is_not_behind_bulk() {
         20 - bulk.len()
     };
     assert_eq!(done(&mut bulk), 1);
+
     // A batch of bulk is in progress: the next small commit is in the batch right after it.
     let mut first = bench.driver.sequence().unwrap();
     let mut small = bench.submit_writes(vec![put("a", "2")]);
@@ -151,6 +152,7 @@ async fn a_batch_builds_on_earlier_batches_and_is_visible_after_them() {
     });
     let mut second = bench.driver.sequence().unwrap();
     assert_eq!(bench.get("n").unwrap()[..], 1_i64.to_le_bytes());
+
     first.write();
     assert_eq!(bench.get("n").unwrap()[..], 1_i64.to_le_bytes());
     first.publish();
@@ -187,6 +189,7 @@ async fn a_relaxed_commit_is_answered_before_it_is_on_the_disk() {
     let mut cut = bench.cut();
     assert_eq!(cut.get("r"), None, "a power cut takes it");
     assert!(cut.commit(vec![put("s", "1")]) > promised.revision, "but its revision is gone");
+
     // The next flush makes the relaxed commit durable too.
     bench.commit(vec![put("f", "1")]);
     assert_eq!((bench.syncs(), bench.cut().get("r").is_some()), (before + 1, true));
@@ -225,6 +228,7 @@ async fn a_resent_commit_gets_its_original_result() {
         durability,
         ..Transaction::default()
     };
+
     let submit = |bench: &mut Bench, name, durability| {
         let mut pending = bench.submit(named(name, durability));
         assert!(bench.driver.turn());
@@ -232,12 +236,14 @@ async fn a_resent_commit_gets_its_original_result() {
     };
     let first = submit(&mut bench, 1, Durability::Flush);
     assert_eq!(submit(&mut bench, 1, Durability::Flush), first);
+
     // A resent commit that asks for more durability than the first time gets it.
     let second = submit(&mut bench, 2, Durability::Relaxed);
     assert_eq!(submit(&mut bench, 2, Durability::Relaxed), second);
     assert!(bench.cut().get("n").unwrap()[..] == 1_i64.to_le_bytes());
     assert_eq!(submit(&mut bench, 2, Durability::Flush), second);
     assert!(bench.cut().get("n").unwrap()[..] == 2_i64.to_le_bytes());
+
     // Ids are recovered from the log, and then from the index.
     let mut bench = bench.killed();
     assert_eq!(submit(&mut bench, 1, Durability::Flush), first);
@@ -262,6 +268,7 @@ async fn a_failed_flush_stops_the_engine_and_fails_pending_commits() {
         for batch in [&mut first, &mut second] {
             batch.as_mut().unwrap().write();
         }
+
         let syncs = bench.syncs();
         first.unwrap().publish();
         second.unwrap().publish();
@@ -273,6 +280,7 @@ async fn a_failed_flush_stops_the_engine_and_fails_pending_commits() {
                 "{fault:?}"
             );
         }
+
         let refused = poll_result(&mut three);
         let restart = |why: &String| why.contains("restart");
         assert!(matches!(&refused, Some(Err(CommitError::Unavailable(why))) if restart(why)));
@@ -301,6 +309,7 @@ async fn commits_continue_during_a_checkpoint() {
             &|bench| assert!(bench.driver.checkpoint()),
             &|bench| assert!(bench.commit(vec![put("d", "1")]) > 0),
         ];
+
         let expected = |done: usize, bench: &Bench| {
             let a = if done > 1 { b"2" } else { b"1" };
             assert_eq!(bench.get("a").as_deref(), Some(&a[..]), "{killed_at} {done}");
@@ -312,6 +321,7 @@ async fn commits_continue_during_a_checkpoint() {
             step(&mut bench);
             expected(done + 1, &bench);
         }
+
         let stack = &bench.engine.current().unwrap().stack;
         assert_eq!(stack.sealed.is_some(), (2..5).contains(&killed_at));
         expected(killed_at, &bench.cut());
@@ -333,6 +343,7 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
     }
     assert!(waiting.len() > 5, "{} wait", waiting.len());
     assert!(bench.engine.stats().layer_bytes < 20 * 1024);
+
     // The waiting commits proceed after a checkpoint.
     let before = waiting.len();
     assert!(!bench.driver.turn());
@@ -340,6 +351,7 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
     while bench.driver.turn() {}
     waiting.retain_mut(|pending| poll_result(pending).is_none());
     assert!(waiting.len() < before, "those that were held go first");
+
     while bench.driver.checkpoint() {
         while bench.driver.turn() {}
     }
@@ -357,6 +369,7 @@ async fn repeated_overwrites_do_not_grow_the_log() {
         layer_bytes_bound: 128 * 1024,
         ..options()
     };
+
     let mut bench = Bench::on(SimDisk::new(1), clock(), few);
     let mut most = 0;
     for i in 0..300 {
@@ -366,6 +379,7 @@ async fn repeated_overwrites_do_not_grow_the_log() {
     }
     assert!(most < 1024 * 1024, "{most} bytes of log for 2.4 MB");
     assert_eq!(bench.get("hot").map(|value| value.len()), Some(8_000));
+
     // While the index lags behind, new commits wait.
     let mut waiting: Vec<_> = (0..100)
         .map(|_| {
@@ -411,6 +425,7 @@ async fn an_index_that_cannot_be_written_ends_the_engine() {
     assert!(bench.driver.checkpoint());
     assert!(bench.engine.failed().is_some_and(|why| why.contains("writing the index failed")));
     while bench.driver.turn() {}
+
     let answers: Vec<_> = pending.iter_mut().map(|pending| poll_result(pending).unwrap()).collect();
     assert!(answers.iter().any(Result::is_ok));
     assert!(matches!(answers.last(), Some(Err(CommitError::Unavailable(_)))));
@@ -429,6 +444,7 @@ async fn time_moves_without_a_write_and_is_remembered() {
     let written = bench.engine.stats().log_bytes_written;
     let syncs = bench.syncs();
     bench.clock.advance_ms(10);
+
     let engine = bench.engine.clone();
     let mut reading: BoxFuture<'_, _> = Box::pin(async move {
         let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
@@ -437,6 +453,7 @@ async fn time_moves_without_a_write_and_is_remembered() {
     });
     assert_eq!((&mut reading).now_or_never(), None);
     assert!(bench.driver.turn());
+
     let (value, seen) = reading.now_or_never().unwrap();
     assert_eq!(value, None);
     assert_eq!((bench.engine.stats().log_bytes_written, bench.syncs()), (written, syncs));
@@ -459,6 +476,7 @@ async fn a_mass_expiry_takes_several_batches_but_one_instant() {
     let mut free = bench.submit_writes(vec![Write::Add { key: key("n"), delta: 1 }]);
     assert!(bench.driver.turn());
     assert_eq!(poll_result(&mut pending), None, "it adds to what is due");
+
     let committed = poll_result(&mut free).unwrap().unwrap();
     assert!(committed.time < due, "what is not due waits for nothing");
     let mut turns = 1;
@@ -466,6 +484,7 @@ async fn a_mass_expiry_takes_several_batches_but_one_instant() {
         turns += 1;
     }
     assert!(turns > 1, "{turns} turns");
+
     let committed = poll_result(&mut pending).unwrap().unwrap();
     assert!(committed.time >= due);
     let rest = bench.snapshot();
@@ -486,6 +505,7 @@ async fn a_cleanly_closed_store_skips_no_revisions() {
         let mut late = bench.submit_writes(vec![put("late", &round.to_string())]);
         bench.driver.close();
         assert!(matches!(poll_result(&mut late), Some(Ok(_))), "what was queued is served");
+
         last += 1;
         let refused = bench.engine.commit(Transaction::default()).now_or_never();
         assert!(matches!(refused, Some(Err(CommitError::Unavailable(_)))));
@@ -522,11 +542,13 @@ async fn close_wakes_queue_waiters_without_holding_a_lock() {
     let waker = Waker::from(inspector.clone());
     let mut second = bench.submit_writes(vec![put("b", "1")]);
     assert!(second.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
     let (closed_sender, closed) = mpsc::channel();
     let close = move || {
         bench.driver.close();
         closed_sender.send(()).unwrap();
     };
+
     // A separate thread, so that a deadlock is detected.
     let closing = thread::Builder::new().spawn(close).unwrap();
     let in_time = closed.recv_timeout(Duration::from_secs(10));

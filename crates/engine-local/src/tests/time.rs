@@ -24,6 +24,7 @@ async fn a_lifetime_counts_from_the_time_of_the_store() {
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
     let ahead = write(&engine, vec![put("x", "1")]).await.unwrap().time;
     engine.close().await;
+
     // The clock is corrected, and the machine starts again.
     world.jump_wall(-3_600_000);
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
@@ -49,6 +50,7 @@ async fn more_keys_expire_than_fit_the_expiry_index() {
         let puts = numbers.map(|(n, at)| put_until(&format!("k/{n:05}"), Wall(first + at)));
         write(&engine, puts.collect()).await.unwrap();
     }
+
     let lives_until = |n: u64| match (n % 10, n % 11) {
         (0, _) => None,
         (_, 0) => Some(first + 2 * KEYS),
@@ -65,6 +67,7 @@ async fn more_keys_expire_than_fit_the_expiry_index() {
         clock.advance_ms(KEYS / 5);
         let time = now(&clock).0;
         let alive = |n: &u64| lives_until(*n).is_none_or(|until| until > time);
+
         // The read waits until the expiries that are not in memory have been looked up.
         let snapshot = engine.snapshot(Level::Linearizable).await.unwrap();
         let mut found = 0;
@@ -74,6 +77,7 @@ async fn more_keys_expire_than_fit_the_expiry_index() {
             found += u64::from(is_there);
         }
         assert_eq!(found, (0..KEYS).filter(alive).count() as u64);
+
         if step % 2 == 0 {
             engine.close().await;
             drop(snapshot);
@@ -111,11 +115,13 @@ impl AtHorizon {
             while driver.turn() {}
             writing.now_or_never().unwrap().unwrap();
         }
+
         if stored {
             driver.seal();
             while driver.turn() || driver.checkpoint() || driver.tidy() {}
         }
         clock.advance_ms(10_000 + Self::KEYS);
+
         let reader = engine.clone();
         // Unconstrained: polled by the test, the future would run out of tokio's task budget.
         let reading = async move { reader.snapshot(Level::Linearizable).await };
@@ -276,6 +282,7 @@ async fn a_slow_inline_commit_triggers_relieve() {
         opened: Condvar::new(),
     });
     let engine = Local::open(folder.path(), world.clone(), Options::default()).unwrap();
+
     // Commits that arrive one at a time soon run inline on their caller's thread, though not each of them.
     let mut relieved = 0;
     for _ in 0..10_000 {
@@ -311,6 +318,7 @@ async fn a_reader_does_not_wait_for_a_stalled_disk() {
         assert_eq!(text(&engine, "due").await, None);
         assert_eq!(text(&engine, "stays").await.as_deref(), Some("1"));
     }
+
     // A reader that saw the key expired never sees it again, whatever the clock and the level.
     world.clock.jump_wall_ms(-10);
     for level in [Level::Linearizable, Level::AtLeast(first.revision), Level::Local] {

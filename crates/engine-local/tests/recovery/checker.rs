@@ -46,6 +46,7 @@ impl Case<'_> {
         let promised = self.history.promised(self.step, self.kill);
         let (mut store, state) = self.open(image, clocks, promised)?;
         let opening = image.recording();
+
         // The released and the retained log must be valid too, not only the part that recovery reads.
         Local::verify_on(Arc::new(image.kill())).map_err(|error| format!("verify: {error}"))?;
         if self.depth >= Depth::Continue {
@@ -55,6 +56,7 @@ impl Case<'_> {
                 .map_err(|error| format!("after a power cut once it was open: {error}"))?;
             self.check_usable(&mut store, image, &state, clocks)?;
         }
+
         if self.depth >= Depth::Recoveries {
             let promised = self.history.promised(self.step, false);
             for moment in opening.moments() {
@@ -104,6 +106,7 @@ impl Case<'_> {
             if known && answer != accepted.committed {
                 return Err(format!("asked again, {:?} became {answer:?}", accepted.committed));
             }
+
             if !known {
                 self.check_new_revision(answer.revision, newest)?;
                 newest = answer.revision;
@@ -114,6 +117,7 @@ impl Case<'_> {
                     .map_err(|e| e.to_string())?;
             }
         }
+
         // Large enough that the log may have to switch to another segment.
         let large = Write::Put {
             key: script::key(1).into(),
@@ -127,9 +131,11 @@ impl Case<'_> {
         if answer.time < found.model.time {
             return Err(format!("time went back from {:?} to {:?}", found.model.time, answer.time));
         }
+
         model.advance(answer.time);
         model.time = answer.time;
         model.apply(&writes, answer.revision).map_err(|error| error.to_string())?;
+
         let expected = State { revision: answer.revision, model };
         let look = store.look()?;
         compare(&expected, &look).map_err(|error| format!("after going on: {error}"))?;
@@ -193,6 +199,7 @@ pub(crate) fn compare(state: &State, look: &Observation) -> Result<(), String> {
     if expected == look.entries {
         return Ok(());
     }
+
     let missing = expected.iter().find(|entry| !look.entries.contains(entry));
     let excess = look.entries.iter().find(|entry| !expected.contains(entry));
     let brief = |entry: Option<&outrigger_keyspace::Entry>| {

@@ -18,6 +18,7 @@ fn ways(moment: &Moment, seed: u64) -> Vec<Survivors> {
     if pending == 0 {
         return ways;
     }
+
     ways.push(Survivors::Everything);
     for change in (0..pending).rev().take(SINGLES_MAX) {
         let seed = seed + change as u64;
@@ -81,6 +82,7 @@ fn the_recorded_script_survives_a_crash_at_every_step() {
         _ => Depth::Compare,
     };
     let wanted = |step| step % crate::stride(9) == 0;
+
     // Two seeds, for two sets of sizes.
     let [mut count, other] =
         [1, 6].map(|seed| crash_everywhere(&script::recorded(), seed, wanted, depth).unwrap());
@@ -88,6 +90,7 @@ fn the_recorded_script_survives_a_crash_at_every_step() {
     count.second_crashes += other.second_crashes;
     assert!(count.images > 3_000 / crate::stride(15), "{count:?}");
     assert!(count.second_crashes > 5_000 / crate::stride(30), "{count:?}");
+
     #[expect(clippy::print_stdout, reason = "the figures are part of the proof")]
     {
         println!("crashes: {count:?}");

@@ -29,6 +29,7 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
     fault(&disk);
     let Ok(mut run) = Run::start(disk.clone(), 3) else { return Ok(None) };
     run.has_faults = true;
+
     let mut failed = false;
     for act in acts {
         let opens = matches!(act, script::Action::Reopen | script::Action::Kill);
@@ -37,6 +38,7 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
             // The state after that is checked once, at the end.
             break;
         }
+
         match run.act(act) {
             Ok(()) => {}
             Err(error) if error.starts_with("cannot open again") => {
@@ -48,6 +50,7 @@ fn play(acts: &[script::Action], fault: impl FnOnce(&SimDisk)) -> Result<Option<
     }
     failed |= run.store.engine.status().failed.is_some();
     run.gather()?;
+
     let clocks = run.clocks();
     let full = run.full;
     if !failed {
@@ -106,6 +109,7 @@ fn orders(unknown: &[Transaction]) -> Vec<Vec<&Transaction>> {
     if unknown.len() > 4 {
         return vec![unknown.iter().collect()];
     }
+
     let mut orders: Vec<Vec<&Transaction>> = vec![Vec::new()];
     for offered in unknown {
         let mut longer = Vec::new();
@@ -169,6 +173,7 @@ impl Ended {
         let cut = image.crash(Survivors::Nothing);
         let mut again = Store::open(&cut, self.clocks, 78).map_err(|error| error.to_string())?;
         same(&again.look()?, shown).map_err(|error| format!("shown, then lost: {error}"))?;
+
         let value = Bytes::from_static(b"after the trouble");
         let write = Write::Put { key: script::key(0).into(), value, expires_at: None };
         let transaction = Transaction { writes: vec![write], ..Transaction::default() };
@@ -180,6 +185,7 @@ impl Ended {
                 committed.revision
             ));
         }
+
         let look = store.look()?;
         let cut = image.crash(Survivors::Nothing);
         let mut again = Store::open(&cut, self.clocks, 79).map_err(|error| error.to_string())?;
@@ -197,12 +203,14 @@ impl Ended {
             image.set_seed(nth);
             let before = image.seen(Kind::Sync);
             image.plan(Kind::Sync, nth, IoFault::FailsAndForgets);
+
             // Opening may succeed, if only the preallocation of a segment failed.
             drop(Store::open(&image, self.clocks, 80));
             if image.seen(Kind::Sync) - before <= nth {
                 break;
             }
             image.clear_faults();
+
             let again = |error: String| format!("{how}, sync {nth} of the start failed: {error}");
             let mut store = Store::open(&image, self.clocks, 81);
             let store = store.as_mut().map_err(|error| again(error.to_string()))?;
@@ -286,6 +294,7 @@ fn a_lying_disk_is_detected_or_loses_only_the_newest_commits() {
         let ended = play(&acts, |disk| disk.let_syncs_lie(prefix)).unwrap().unwrap();
         refused += ended.check(true).unwrap();
     }
+
     let whole = Run::whole(&acts, 3).unwrap();
     for nth in (0..whole.disk.seen(Kind::Sync)).step_by(crate::stride(3)) {
         let lie = |disk: &SimDisk| disk.plan(Kind::Sync, nth, IoFault::Lies);

@@ -79,6 +79,7 @@ impl History {
                 Err(format!("revision {} was given to two commits", committed.revision))
             };
         }
+
         if let Some(id) = transaction.id {
             let twice = self.accepted.values().find(|known| known.transaction.id == Some(id));
             if let Some(known) = twice {
@@ -127,6 +128,7 @@ impl History {
                 .map_err(|error| format!("revision {revision} should be refused: {error}"))?;
             states.push(State { revision: *revision, model: model.clone() });
         }
+
         // A reader sees only states that the store had, and none older than the commits acknowledged by then.
         for (step, look) in &self.seen {
             let answered = self.accepted.values().filter(|accepted| accepted.step < *step);

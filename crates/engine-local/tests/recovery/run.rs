@@ -105,6 +105,7 @@ async fn look(engine: Arc<Local>) -> Result<Observation, String> {
             _ => break,
         }
     }
+
     let names = (0..script::KEYS).map(script::key);
     let names: Vec<Bytes> =
         names.chain((0..script::COUNTERS).map(script::counter)).map(Bytes::from).collect();
@@ -279,6 +280,7 @@ impl Run {
             };
             transaction.read_keys = vec![script::key(read).into()];
         }
+
         self.sent += 1;
         if offer.named {
             let number = (u128::from(self.seed) << 64) | u128::from(self.sent);

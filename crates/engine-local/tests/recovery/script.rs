@@ -154,6 +154,7 @@ pub(crate) fn recorded() -> Vec<Action> {
             _ => acts.push(Action::Kill),
         }
     }
+
     acts.extend(round_of(4));
     acts.extend([
         Action::Seal,

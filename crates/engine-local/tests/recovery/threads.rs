@@ -53,6 +53,7 @@ fn play(seed: u64) -> Result<(Recording, History), String> {
         .map_err(|error| error.to_string())?;
     let history = Mutex::new(History::default());
     history.lock().unwrap().tick(0, Clocks::default());
+
     let client = |number: u64| -> Result<(), String> {
         let mut rng = Rng(seed * 1_000 + number);
         for commit in 0..COMMITS {
@@ -65,6 +66,7 @@ fn play(seed: u64) -> Result<(Recording, History), String> {
                 id: offer.named.then(|| CommitId(id.to_be_bytes())),
                 ..Transaction::default()
             };
+
             let answer = wait_for(engine.commit(transaction.clone()));
             let step = disk.steps();
             let committed = answer.map_err(|error| error.to_string())?;
@@ -76,6 +78,7 @@ fn play(seed: u64) -> Result<(Recording, History), String> {
         let clients: Vec<_> = (0..CLIENTS).map(|n| scope.spawn(move || client(n))).collect();
         clients.into_iter().try_for_each(|client| client.join().unwrap())
     })?;
+
     // The process ends here, with threads still at work, so the recording ends at an arbitrary point.
     let recording = disk.recording();
     wait_for(engine.close());

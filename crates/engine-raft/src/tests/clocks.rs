@@ -30,6 +30,7 @@ fn assert_lifetime(hosts: &Hosts, at: usize, error_ms: i64) {
             }
             world.sleep(SECOND / 5).await;
         };
+
         let exists = async || {
             space.snapshot(Level::Linearizable).await.unwrap().get(b"k").await.unwrap().is_some()
         };
@@ -60,9 +61,11 @@ fn run(seed: u64) {
             hosts.pass(any(3) as u64);
             hosts.start(at);
         }
+
         if round == 3 {
             assert_lifetime(&hosts, any(3), error_ms(&*right));
         }
+
         // Longer than a step has to last.
         for _ in 0..5 {
             hosts.pass(1);

@@ -30,6 +30,7 @@ async fn start(
         None => found(&mut replica, &options.address, &**world).map(drop).unwrap(),
         Some(founder) => join(&mut replica, founder.core.network.cluster).unwrap(),
     }
+
     let (client, server) = tls::configs("secret").unwrap();
     let client = Arc::new(tls::Client::new(client, world.clone()));
     let node = Cluster::open(replica, options, client, Blocking::on_threads(), world.clone())
@@ -74,6 +75,7 @@ async fn three_voters(clock: Arc<dyn World>, world: Arc<dyn World>) -> Vec<Start
             .unwrap();
         nodes.push((node, folder));
     }
+
     let voters: Vec<u64> = nodes.iter().map(|(node, _)| node.core.id).collect();
     while !nodes.iter().all(|(node, _)| node.has_data())
         || leader.core.raft.change_membership(voters.clone(), false).await.is_err()

@@ -45,6 +45,7 @@ impl Run {
         if self.hosts.host(at).node.is_some() {
             return;
         }
+
         let node = self.hosts.start(at);
         let term = node.core.machine.log.state().contents.vote.map_or(0, |vote| vote.term);
         assert!(term >= self.voted[at], "a vote was forgotten");
@@ -62,6 +63,7 @@ impl Run {
         // A node without data has never been a voter, and joins anew.
         let voted = if node.has_data() { node.core.metrics().vote.leader_id.term } else { 0 };
         (self.voted[at], self.has_disk_fault[at]) = (voted, false);
+
         let seed = self.random.draw();
         self.hosts.crash(
             at,
@@ -256,6 +258,7 @@ fn run(seed: u64) -> u64 {
     if env::var_os("OUTRIGGER_SHOW").is_some() {
         hosts.simulation.keep_trace();
     }
+
     let random = hosts.simulation.stream("faults");
     let voted = vec![0; count];
     let has_disk_fault = vec![false; count];
@@ -284,10 +287,12 @@ fn run(seed: u64) -> u64 {
         }
         run.fault();
     }
+
     run.settle();
     run.advance(1_000);
     run.history.lock().is_over = true;
     run.hosts.wait("the clients end", || Arc::strong_count(&run.history) == 1);
+
     // Let delayed messages arrive, then let every lease expire.
     run.advance(3_000);
     (0..count).for_each(|at| run.hosts.host(at).machine.jump_wall(3_600_000));

@@ -162,6 +162,7 @@ fn a_full_leader_gives_way_and_does_not_lead_again() {
     hosts.put(1, "is not refused").unwrap();
     hosts.assert_served(&[0, 1, 2]);
     assert!((0..3).all(|_| hosts.node(0).node_status().is_full));
+
     for _ in 0..4 {
         let leader = hosts.leader().unwrap();
         hosts.command(leader, Command::HandOver).unwrap();
@@ -204,6 +205,7 @@ fn a_follower_without_room_keeps_running_and_catches_up_later() {
         hosts.assert_refuses(2);
         assert!(!hosts.node(2).core.stop.is_cancelled());
     }
+
     hosts.host(2).disk.set_capacity(1 << 40);
     hosts.assert_served(&[0, 1, 2]);
     assert_eq!(rows(&hosts.node(2)).len(), 101);
@@ -261,11 +263,13 @@ fn a_status_extends_that_of_releases_without_health() {
         version: "v".to_owned(),
         health: Health::default(),
     };
+
     let read = |bytes: &[u8]| match decode(bytes).unwrap() {
         Reply::Status { status } => status.unwrap(),
         _ => panic!("another reply"),
     };
     assert_eq!(read(&released), status);
+
     status.health =
         Health { knows_links: true, missed: vec![(3, 9)], linked: vec![4], stall_ms: Some(900) };
     let bytes = encode(&Reply::Status { status: Some(status.clone()) });

@@ -106,6 +106,7 @@ impl Hosts {
             Some(cluster) => join(&mut replica, cluster).unwrap(),
             None => found(&mut replica, &options.address, &*process).map(drop).unwrap(),
         }
+
         let wire = Arc::new(Wire { from: process.clone(), hosts: Arc::downgrade(&self.all) });
         let world = process.clone();
         let hosts = Arc::downgrade(&self.all);
@@ -125,6 +126,7 @@ impl Hosts {
                 }),
             ));
         }));
+
         let node = self.run(at, Cluster::open(replica, options, wire, blocking, process)).unwrap();
         self.cluster.get_or_insert(node.core.network.cluster);
         self.all()[at].node = Some(node.clone());
@@ -220,6 +222,7 @@ impl Wire {
         let host = move || hosts.upgrade().unwrap().lock()[at].clone();
         let from = self.from.node();
         let (sender, mut receiver) = mpsc::channel(1);
+
         // A lost message causes no error: the reply just never arrives.
         let open = sender.clone();
         self.from.send(&host().machine, "request", move || {
@@ -229,6 +232,7 @@ impl Wire {
             if closed_to.contains(&from.name().parse().unwrap()) {
                 return;
             }
+
             let request = request.clone();
             let sender = sender.clone();
             let from = from.clone();

@@ -39,11 +39,13 @@ impl History {
             };
             assert!(allowed.contains(count), "it happened {count} times: {seen:?}");
         }
+
         let value = |key: &[u8]| {
             rows.iter().find(|row| row.key == key).map(|row| numbers(&row.value.bytes))
         };
         assert_eq!(value(b"counter"), Some(vec![counts.iter().sum()]));
         assert!(rows.iter().all(|row| row.value.expires_at.is_none()), "a key has not expired");
+
         let ops = (0..LISTS)
             .map(|key| Op::Read { key, list: value(&list_key(key)).unwrap_or_default() })
             .collect();
@@ -90,6 +92,7 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
                 (snapshot.revision(), vec![list_key(key)]);
             ops.push(Op::Read { key, list: numbers(&list) });
         }
+
         let place = history.lock().transactions.len();
         let value = Bytes::copy_from_slice(&(place as u64).to_le_bytes());
         if reads && writes {
@@ -97,6 +100,7 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
             let value = [list, value.clone()].concat().into();
             transaction.writes.push(Write::Put { key: list_key(key), value, expires_at: None });
         }
+
         let expires_at = Some(node.now().plus(Duration::from_millis(below(1_000))));
         transaction.writes.extend([
             Write::Add { key: "counter".into(), delta: 1 },
@@ -112,6 +116,7 @@ pub(super) async fn client(node: Arc<Cluster>, history: Arc<Mutex<History>>) {
                 expires_at: None,
             },
         ]);
+
         // The outcome stays unknown if this process is killed.
         let open = append::Transaction { invoked, answered: u64::MAX, ops, outcome: Fate::Unknown };
         history.lock().transactions.push((open, writes));

@@ -72,6 +72,7 @@ fn without_a_majority_only_local_reads_succeed() {
     (0..3).for_each(|at| hosts.crash(at, Survivors::Everything));
     let node = hosts.start(0);
     assert_eq!(rows(&node).len(), 1);
+
     let read = hosts.run(0, async move { node.snapshot(Level::Linearizable).await.map(drop) });
     assert!(StoreFault::from(read.unwrap_err()).lacks_majority());
     let (refused, millis) = hosts.timed(|| hosts.put(0, "b"));
@@ -90,6 +91,7 @@ fn a_second_node_stays_a_learner_and_a_spare_replaces_a_dead_voter() {
         assert!(hosts.is_formed(voters), "with node {at}");
     }
     assert!(hosts.command(1, Command::Promote).unwrap_err().to_string().contains("two learners"));
+
     let dead = hosts.node(1).core.id;
     hosts.crash(1, Survivors::Nothing);
     hosts.command(2, Command::Remove { node: dead }).unwrap();
@@ -110,6 +112,7 @@ fn a_node_that_asks_another_cluster_stays_with_that_one() {
         assert!(is_new(&replica).unwrap());
         join(&mut replica, cluster).unwrap();
     }
+
     let records = storage(&disk, &*world).unwrap().records;
     assert_eq!(Contents::replay(records).unwrap().0.cluster, 8);
     hosts.crash(0, Survivors::Nothing);
@@ -128,6 +131,7 @@ fn a_removed_node_says_so_and_stays_out() {
         if !is_running {
             hosts.crash(at, Survivors::Everything);
         }
+
         hosts.command(1, Command::Remove { node }).unwrap();
         hosts.simulation.run_for(Duration::from_secs(2));
         hosts.crash(at, Survivors::Everything);
@@ -184,6 +188,7 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     let last = hosts.put(0, "a").unwrap();
     // The survivor does not know yet that the entry is committed.
     (0..2).for_each(|at| hosts.crash(at, Survivors::Nothing));
+
     // A new node asks the old cluster in vain.
     hosts.start(3);
     hosts.crash(3, Survivors::Nothing);
@@ -193,6 +198,7 @@ fn a_recovered_cluster_keeps_acknowledged_commits_and_rejects_old_members() {
     hosts.cluster = None;
     let survivor = hosts.start(1);
     assert!(hosts.put(1, "b").unwrap().revision > last.revision + (1 << 40));
+
     (3..5).for_each(|at| drop(hosts.start(at)));
     hosts.wait("three voters again", || hosts.is_formed(3));
     hosts.start(0);
@@ -212,6 +218,7 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     let network = hosts.simulation.network();
     let mut watch = behind.watch(KeyRange::prefix("old"));
     network.cut(&hosts.host(0).machine, &hosts.host(2).machine);
+
     let never = Some(Wall(u64::MAX / 2));
     // Some values are large enough to be stored in separate files.
     let writes = (0..200).map(|n| {
@@ -237,17 +244,20 @@ fn lead_again(by_snapshot: bool) {
         let id = Some(CommitId([name; 16]));
         async move { node.commit(Transaction { writes, id, ..Transaction::default() }).await }
     };
+
     let network = hosts.simulation.network();
     for (from, to) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
         network.cut(&hosts.host(from).machine, &hosts.host(to).machine);
     }
     assert!(named(0, 1).now_or_never().is_none(), "decided on, and lost");
+
     let committed = hosts.run(1, named(1, 2)).unwrap();
     let deposed = hosts.node(0);
     assert!(
         hosts.run(0, async move { deposed.read_index.linearize().await }).is_err(),
         "a stale read"
     );
+
     hosts.write(1, vec![put("a", if by_snapshot { 100_000 } else { 1 }, None)]).unwrap();
     hosts.simulation.run_for(Duration::from_secs(5));
     network.heal();
@@ -318,6 +328,7 @@ fn deleted_rows_free_their_space_while_small_commits_go_on() {
         hosts.write(0, vec![put("row", 20_000, None)]).unwrap();
         hosts.simulation.run_for(Duration::from_millis(500));
     }
+
     let before = disk.used_bytes();
     hosts.write(0, vec![Write::DeleteRange { range: KeyRange::prefix("row") }]).unwrap();
     for _ in 0..8 {
@@ -338,6 +349,7 @@ fn any_node_continues_a_backup() {
         let target = backup.clone();
         assert_eq!(hosts.run(at, async move { node.checkpoint(&target).await }), Ok(last.revision));
     }
+
     let world = hosts.host(0).machine.process();
     let data = folder.path().join("data");
     let restored = restore(&backup, &data, Goal::Latest, &*world, &Options::default()).unwrap();

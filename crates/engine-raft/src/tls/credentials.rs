@@ -142,6 +142,7 @@ impl Credentials {
                 WebPkiClientVerifier::builder_with_provider(roots, provider).build()?,
             )
             .with_single_cert(chain, key())?;
+
         // A resumed session would outlive the certificate with which it began.
         server.send_tls13_tickets = 0;
         client.alpn_protocols = vec![protocol.to_vec()];

@@ -84,6 +84,7 @@ impl Renewable {
             .map_err(io::Error::other)?
             .with_client_cert_verifier(self.clone())
             .with_cert_resolver(self.clone());
+
         // A resumed session would go on with the certificate that was replaced.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;

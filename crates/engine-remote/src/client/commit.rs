@@ -21,6 +21,7 @@ impl Follower {
         // Reject an oversized transaction before sending it.
         let bytes = sequencer::size(&transaction)?;
         transaction.id.get_or_insert_with(|| CommitId::random(&*self.world));
+
         let transaction = Arc::new(transaction);
         let until = self.timeout();
         let known_revision = self.state.revision();
@@ -36,6 +37,7 @@ impl Follower {
                 Err(why) if may_be_committed => return Err(CommitError::Unknown(why.to_string())),
                 Err(why) => return Err(CommitError::Unavailable(why.to_string())),
             };
+
             let request = |id| Request::Commit { id, commit };
             let error = match connection.call(bytes, Some(until), request).await {
                 Ok(frame) => match Response::take(&frame) {
@@ -55,11 +57,13 @@ impl Follower {
                     return Err(CommitError::Unknown(super::NO_RESPONSE.to_owned()));
                 }
             };
+
             // A stopped engine returns either error; the next holder may accept the commit, or already have it.
             let is_leaving = matches!(error, CommitError::Unknown(_) | CommitError::Unavailable(_))
                 && !error.is_throttled()
                 && !StoreFault::from(error.clone()).lacks_majority();
             may_be_committed |= matches!(error, CommitError::Unknown(_));
+
             let may_retry = is_leaving && !until.expired(self.world.mono());
             if !may_retry || !self.is_replaced(&connection).await {
                 return Err(match error {

@@ -42,6 +42,7 @@ pub(crate) async fn connect(
         if theirs != wire::VERSION {
             return Ok(Err(ShareError::Version { theirs }));
         }
+
         let heartbeat = match first_frame(&mut stream).await? {
             Ok(heartbeat) => heartbeat,
             Err(refusal) => return Ok(Err(refusal)),
@@ -49,6 +50,7 @@ pub(crate) async fn connect(
         let (connection, receiver) = Connection::new(stream)?;
         Ok(Ok((connection, receiver, heartbeat)))
     };
+
     let connected: io::Result<_> =
         within(world, until, connecting).await.map_err(io::Error::other).flatten();
     connected.map_err(ShareError::NotServed).flatten()

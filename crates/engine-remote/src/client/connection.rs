@@ -103,6 +103,7 @@ impl Connection {
         let _permit = self.budget.acquire_many(units).await.map_err(|_| NoResponse::Unsent)?;
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
         self.used.store(true, Ordering::Relaxed);
+
         let (response, receiver) = oneshot::channel();
         self.callers
             .lock()

@@ -199,6 +199,7 @@ impl Follower {
         if let Some(why) = self.failure.borrow().clone() {
             return Err(NoRoute::Failed(why));
         }
+
         let mut engine = self.engine();
         let mut outcome = None;
         if !until.expired(self.world.mono()) {
@@ -209,6 +210,7 @@ impl Follower {
             });
             drop(within(&*self.world, until, has_route).await);
         }
+
         if let Some(route) = outcome {
             return route;
         }
@@ -229,6 +231,7 @@ impl Follower {
             Route::Own(engine) => return engine.checkpoint(&target).await,
         };
         let path = target.as_os_str().as_bytes().to_vec();
+
         // No timeout: the checkpoint continues as long as the connection is open.
         let response = connection.call(0, None, |id| Request::Checkpoint { id, path }).await;
         let left = "the process that holds the data folder has left before the copy was complete";

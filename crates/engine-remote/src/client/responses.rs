@@ -58,6 +58,7 @@ impl Session<'_> {
             self.connection.deliver(id, frame);
             return Ok(());
         }
+
         match Response::take(&frame).map_err(io::Error::other)? {
             Response::Leaving {} => self.connection.close(NoResponse::Unsent),
             // A watch must not report a change before the holder that is read now has it.

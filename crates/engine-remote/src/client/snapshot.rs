@@ -89,6 +89,7 @@ impl RemoteSnapshot {
                     }
                 },
             };
+
             let bytes = match &read {
                 Read::Many(keys) => keys.iter().map(Bytes::len).sum(),
                 _ => 0,
@@ -117,6 +118,7 @@ impl RemoteSnapshot {
             Response::ReadFailed { error, .. } => return Err(error.clone()),
             _ => return Err(holder_changed()),
         };
+
         if self.level == Level::Linearizable && revision < self.durable {
             // All that this process remembers, such as its place in a topic, would be ahead of the store.
             let why = format!(
@@ -127,6 +129,7 @@ impl RemoteSnapshot {
             return Err(unavailable(&why));
         }
         self.follower.state.observe_revision(revision);
+
         let answering = connection.clone();
         match self.pinned.get_or_init(|| Pinned::Remote { connection, revision }) {
             Pinned::Remote { connection, revision: pinned }
@@ -143,6 +146,7 @@ impl RemoteSnapshot {
         let mut values = vec![None; keys.len()];
         let mut remaining: Vec<usize> =
             (0..keys.len()).filter(|at| is_valid_key(&keys[*at])).collect();
+
         // Large requests and large responses are split into several round trips.
         while !remaining.is_empty() {
             let mut bytes = 0;
@@ -161,6 +165,7 @@ impl RemoteSnapshot {
             if chunk_values.is_empty() || chunk_values.len() > count {
                 return Err(holder_changed());
             }
+
             for (at, value) in remaining.drain(..chunk_values.len()).zip(chunk_values) {
                 values[at] = value;
             }

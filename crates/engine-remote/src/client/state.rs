@@ -94,6 +94,7 @@ impl FollowerState {
             Some(asked_at) => self.clock.follow(Reading::between(asked_at, time, world.uptime())),
             None => self.clock.follow(Reading::at_least(time, world.uptime())),
         }
+
         let at = world.mono();
         let mut maturing = self.maturing.lock();
         let mature = maturing.take_if(|(_, since)| at.since(*since) >= DURABLE_AFTER);
@@ -103,6 +104,7 @@ impl FollowerState {
         if let Some(status) = status {
             *self.status.lock() = status;
         }
+
         let watches = self.watches.lock();
         for watch in watches.by_number.values().filter(|watch| !watch.is_registered) {
             watch.notify(revision);

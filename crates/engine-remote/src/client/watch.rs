@@ -66,6 +66,7 @@ impl Source {
             }
             Ok(engine) = engine.wait_for(is_own) => engine.clone(),
         };
+
         if let Engine::At(Route::Own(engine)) = location {
             self.own = Some(engine.watch(self.range.clone()));
             self.catch_up = Some(engine);

@@ -70,6 +70,7 @@ impl ServedConnection {
                 self.begin(&frame, world)?;
                 continue;
             }
+
             tokio::select! {
                 biased;
                 Some(done) = self.requests.next(), if unsent < UNSENT_BYTES_MAX => {
@@ -111,6 +112,7 @@ impl ServedConnection {
             self.queue_response(&refusal);
             return Ok(());
         }
+
         match request {
             Request::Read { id, snapshot, at, read } => {
                 match self.snapshots.find(id, snapshot, at, world.mono()) {

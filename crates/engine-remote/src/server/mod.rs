@@ -94,6 +94,7 @@ impl Server {
             }
             Err(error) => return tracing::debug!(%error, "a connection ended at once"),
         }
+
         let other_connections = self.connections.fetch_add(1, Ordering::SeqCst);
         let connections = self.connections.clone();
         let departures = self.departures.clone();
@@ -148,6 +149,7 @@ async fn serve_client(
         wire::frame(&mut refusal, |out| Response::Refused { why }.put(out));
         return stream.write_all(&refusal).await;
     }
+
     // Counted before checking for a drain: either the server sees this connection, or the connection sees the drain.
     busy.send_modify(|busy| *busy += 1);
     let busy = OnDrop(move || busy.send_modify(|busy| *busy -= 1));
@@ -160,6 +162,7 @@ async fn serve_client(
     }
     connection.drain().await?;
     drop(busy);
+
     // Stay connected until the server is dropped: the end of the connection tells the client to look for another
     // holder.
     draining.changed().await.map_err(io::Error::other)

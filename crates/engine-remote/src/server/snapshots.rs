@@ -33,6 +33,7 @@ impl Snapshots {
             *used = now;
             return Ok(pinned.clone());
         }
+
         if at == ReadAt::Pinned {
             return Err(Response::Gone { id });
         }
@@ -43,6 +44,7 @@ impl Snapshots {
             let why = format!("{SNAPSHOTS_MAX} snapshots of this process are in use");
             return Err(Response::ReadFailed { id, error: ReadError::Unavailable(why) });
         }
+
         let pinned = SnapshotCell::default();
         self.0.insert(snapshot, (pinned.clone(), now));
         Ok(pinned)
@@ -75,6 +77,7 @@ pub(super) async fn read(
     if matches!(&read, Read::Pin) || matches!(&read, Read::Scan { range, .. } if range.is_empty()) {
         snapshot.get(b"\0").await?;
     }
+
     Ok(match read {
         Read::Pin => Response::Pinned { id, revision: snapshot.revision() },
         Read::Get(key) => {

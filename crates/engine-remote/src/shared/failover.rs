@@ -81,6 +81,7 @@ impl Failover {
             closing: closes,
             _running: runs,
         };
+
         // Set the route before returning, so that the first call does not wait.
         let role = match task.find(if_in_use).await {
             Err(error @ ShareError::InUse(_)) if if_in_use == IfInUse::StandBy => {
@@ -181,6 +182,7 @@ impl Task {
             if attempt > 0 && self.pause_or_close(attempt).await {
                 return self.follower.close("the data folder was closed");
             }
+
             let error = match self.search(Deadline::after(&*self.world, HANDSHAKE_TIMEOUT)).await {
                 Ok(found) => {
                     role = self.assume_role(found);
@@ -200,6 +202,7 @@ impl Task {
             } else {
                 takeover_deadline = None;
             }
+
             match error {
                 ShareError::Denied(why) => self.follower.set_denied(&why.to_string()),
                 error => self.follower.set_missing(Some(&error.to_string())),

@@ -60,6 +60,7 @@ impl Holder {
             }
             never = acceptor.serve(&server, &*follower.world) => match never {},
         };
+
         if !server.drain(grace).await {
             tracing::warn!(
                 "requests of other processes are left unanswered; they retry with the next holder"
@@ -103,6 +104,7 @@ impl Acceptor {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 () = accepting => {}
                 () = SocketPath::removed(&sockets, world) => {}

@@ -136,6 +136,7 @@ mod tests {
         let mode = fs::metadata(folder.join(NAME)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert!(!folder.join("socket.new").exists());
+
         let (one, other) = tokio::join!(socket.connect(), listener.accept());
         let ends: [UnixStream; 2] = [one.unwrap(), other.unwrap().0];
         for end in &ends {
@@ -144,6 +145,7 @@ mod tests {
         drop(listener);
         assert!(socket.exists(), "a process that dies leaves the name behind");
         assert!(socket.connect().await.is_err(), "and none listens there");
+
         let again = socket.listen().unwrap();
         let (one, other) = tokio::join!(socket.connect(), again.accept());
         drop((one.unwrap(), other.unwrap()));

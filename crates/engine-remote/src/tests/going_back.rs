@@ -19,6 +19,7 @@ async fn a_follower_gives_up_a_store_that_has_lost_durable_commits() {
             get(&*follower, "a").await.unwrap();
             world.sleep(Duration::from_millis(100)).await;
         }
+
         holder.close(Duration::ZERO).await;
         std::fs::remove_dir_all(folder.path()).unwrap();
         std::fs::create_dir(folder.path()).unwrap();

@@ -80,6 +80,7 @@ async fn connections_are_bounded() {
         stream.read_exact(&mut [0; GREETING_BYTES]).await.unwrap();
         streams.push(stream);
     }
+
     let refused = Shared::follow(folder.path(), world.clone()).await.unwrap_err();
     assert!(refused.to_string().contains("256 connections"), "{refused}");
     // A process that could hold the folder gets the same error, not the one for an unresponsive holder.

@@ -144,6 +144,7 @@ async fn an_idle_snapshot_expires() {
     write(&*served.engine, vec![put("a", "1")]).await.unwrap();
     raw.send(read(2, 7, ReadAt::Pinned, "a")).await;
     assert!(matches!(raw.receive().await, Response::Value { id: 2, revision: 0, value: None }));
+
     // Every read renews the snapshot, so the reads come further and further apart.
     let real_time = SimWorld::new(0);
     for pause_ms in (200..).step_by(100).take(40) {
@@ -167,6 +168,7 @@ async fn watches_beyond_the_limit_are_still_woken() {
     let committed = write(&*served.remote, writes.collect()).await.unwrap();
     let revisions = join_all(watches.iter_mut().map(outrigger_keyspace::Watch::changed)).await;
     assert!(revisions.iter().all(|revision| *revision == committed.revision));
+
     drop(watches);
     let mut after = served.remote.watch(KeyRange::prefix("00000/"));
     let again = write(&*served.remote, vec![put("00000/x", "2")]).await.unwrap();
@@ -184,6 +186,7 @@ async fn changes_are_coalesced_for_a_slow_client() {
         last = write(&*served.engine, vec![put("a", &number.to_string())]).await.unwrap().revision;
         tokio::task::yield_now().await;
     }
+
     let mut wake_ups = 0;
     loop {
         let Response::Changed { watch: 1, revision } = slow.receive().await else {
@@ -194,6 +197,7 @@ async fn changes_are_coalesced_for_a_slow_client() {
             break;
         }
     }
+
     // The system keeps what was sent until it is read, about 200 KB of it.
     assert!(wake_ups < 30_000, "{wake_ups} wake-ups for 60,000 changes");
     assert!(slow.receive().now_or_never().is_none(), "and no more after the last");
@@ -208,6 +212,7 @@ async fn a_client_that_does_not_read_responses_gets_backpressure() {
         expires_at: None,
     };
     write(&*served.engine, vec![big]).await.unwrap();
+
     let mut greedy = RawClient::connect(&served).await;
     let count = 400;
     let requests: Vec<Request> = (0..count).map(|id| read(id, id, FRESH, "big")).collect();
@@ -217,6 +222,7 @@ async fn a_client_that_does_not_read_responses_gets_backpressure() {
         // Others are served meanwhile.
         assert!(super::get(&*served.remote, "big").await.unwrap().is_some());
     }
+
     for id in 0..count {
         let response = greedy.receive().await;
         assert!(
@@ -264,6 +270,7 @@ async fn requests_to_an_unresponsive_holder_time_out() {
         std::future::pending::<()>().await;
         drop((listener, stream));
     };
+
     let client = async {
         let remote = connect(folder.path(), &world).await;
         let (committed, read) =

@@ -47,6 +47,7 @@ async fn the_first_holds_and_the_others_follow() {
         assert!(shared.status().durable);
         assert_eq!(shared.failed(), None);
     }
+
     let mut watch = first.watch(KeyRange::all());
     let mut far_watch = third.watch(KeyRange::prefix("a"));
     let committed = write(&*second, vec![put("a", "1")]).await.unwrap();
@@ -56,6 +57,7 @@ async fn the_first_holds_and_the_others_follow() {
     }
     assert_eq!(watch.changed().await, committed.revision);
     assert_eq!(far_watch.changed().await, committed.revision);
+
     let mode = std::fs::metadata(folder.path().join("socket")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     for shared in [third, second, first] {
@@ -91,6 +93,7 @@ async fn a_holder_that_leaves_hands_over() {
     for _ in 0..3 {
         all.push(share(folder.path(), &world).await.unwrap());
     }
+
     let mut expected = 0;
     for round in 0..12 {
         let left = all.remove(0);
@@ -102,6 +105,7 @@ async fn a_holder_that_leaves_hands_over() {
                 get(&**shared, "n").await.unwrap();
             }
         };
+
         let leave = async {
             tokio::task::yield_now().await;
             left.close(GRACE).await;
@@ -109,6 +113,7 @@ async fn a_holder_that_leaves_hands_over() {
         let (_, ()) = futures_util::future::join(join_all(all.iter().map(work)), leave).await;
         expected += 40;
         assert_eq!(text(&*all[0], "n").await, counter(expected), "round {round}");
+
         let refused = write(&*left, vec![put("late", "1")]).await;
         assert!(matches!(refused, Err(CommitError::Unavailable(_))), "{refused:?}");
         if !all[0].holds() {
@@ -160,9 +165,11 @@ async fn watches_outlive_their_holder_and_snapshots_do_not() {
     while notified < last {
         notified = waited.changed().await;
     }
+
     let gone = pinned.get(b"a").await;
     assert!(matches!(&gone, Err(ReadError::Unavailable(why)) if why.contains("read again")));
     assert!(fresh.get(b"a").await.unwrap().is_some_and(|value| value.bytes == "2"));
+
     let mut seen = 0;
     for number in 0..3 {
         let revision = write(&*second, vec![put("a", &number.to_string())]).await.unwrap().revision;
@@ -183,6 +190,7 @@ async fn a_transaction_survives_its_holder() {
     let first = share(folder.path(), &world).await.unwrap();
     let second = share(folder.path(), &world).await.unwrap();
     write(&*first, vec![put("a", "1"), put("b", "2")]).await.unwrap();
+
     let space = Space::new(second.clone(), world.clone());
     let runs = AtomicUsize::new(0);
     let deadline = Deadline::after(&*world, Duration::from_secs(20));
@@ -219,6 +227,7 @@ async fn an_unanswered_commit_is_resent_with_its_id() {
         let heartbeat = wire::Heartbeat { now: Default::default(), revision: 0, status: None };
         wire::frame(&mut hello, |out| wire::Response::Heartbeat { heartbeat }.put(out));
         stream.write_all(&hello).await.unwrap();
+
         let length = stream.read_u32_le().await.unwrap();
         let mut frame = vec![0; length.try_into().unwrap()];
         stream.read_exact(&mut frame).await.unwrap();
@@ -228,6 +237,7 @@ async fn an_unanswered_commit_is_resent_with_its_id() {
         assert!(commit.resent.is_none() && commit.transaction.id.is_some());
         mute_engine.commit(Transaction::clone(&commit.transaction)).await.unwrap();
     };
+
     let opens = {
         let engine = engine.clone();
         move || {
@@ -237,6 +247,7 @@ async fn an_unanswered_commit_is_resent_with_its_id() {
             Ok::<_, Refused>(Opened { engine, failure, close })
         }
     };
+
     let client = async {
         let shared = Shared::open(folder.path(), world.clone(), opens).await.unwrap();
         assert!(!shared.holds());
@@ -266,9 +277,11 @@ async fn a_failed_holder_releases_the_folder_to_the_next() {
         };
         Shared::open(folder.path(), world.clone(), failing).await.unwrap()
     };
+
     let second = share(folder.path(), &world).await.unwrap();
     write(&*second, vec![put("a", "1")]).await.unwrap();
     assert_eq!(first.failed(), None);
+
     fail.send("the disk is gone".to_owned()).unwrap();
     assert_eq!(first.failure().await, "the disk is gone");
     while !second.holds() {
@@ -330,6 +343,7 @@ async fn a_listener_notices_that_its_socket_was_removed() {
     let socket = SocketPath::of_folder(folder.path());
     let other = SocketPath::new(&folder.path().join("other"));
     SocketPath::removed(&[&socket], &*world).await;
+
     let _other = other.listen().unwrap();
     for _ in 0..3 {
         let _listener = socket.listen().unwrap();
@@ -357,6 +371,7 @@ async fn departures_notify_the_holder_and_takeovers_notify_all() {
     let mut of_first = first.changes();
     let mut of_third = third.changes();
     assert_eq!(of_first.next().now_or_never(), None);
+
     second.close(GRACE).await;
     assert_eq!(of_first.next().await, Change::Departure);
     assert_eq!(of_third.next().now_or_never(), None, "that is the holder's to know");
@@ -364,6 +379,7 @@ async fn departures_notify_the_holder_and_takeovers_notify_all() {
     while !third.holds() {
         assert_eq!(of_third.next().await, Change::Holder);
     }
+
     let fourth = share(folder.path(), &world).await.unwrap();
     let mut of_third = third.changes();
     fourth.close(GRACE).await;
@@ -386,6 +402,7 @@ async fn large_values_and_checkpoints_work_over_the_socket() {
     for name in ["a", "b", "c"] {
         write(&*second, vec![big(name), big(&format!("{name}2"))]).await.unwrap();
     }
+
     let snapshot = second.snapshot(Level::Linearizable).await.unwrap();
     let page = snapshot.scan(&KeyRange::all(), 100, Direction::Forward).await.unwrap();
     assert_eq!((page.entries.len(), page.more), (2, true));
@@ -395,6 +412,7 @@ async fn large_values_and_checkpoints_work_over_the_socket() {
     let values = snapshot.get_many(&names).await.unwrap();
     let found: Vec<bool> = values.iter().map(Option::is_some).collect();
     assert_eq!(found, [true, false, true, false, true, true, true, true]);
+
     // The path is this process's; the holder writes the checkpoint.
     let copied = second.checkpoint(&folder.path().join("copy")).await.unwrap();
     assert!(copied >= snapshot.revision());

@@ -134,6 +134,7 @@ impl Wire for Commit {
             id,
             durability,
         } = &*self.transaction;
+
         let flags = [
             (*makes_room, MAKES_ROOM),
             (*durability == Durability::Relaxed, RELAXED),
@@ -153,6 +154,7 @@ impl Wire for Commit {
         if flags > MAKES_ROOM | RELAXED | HAS_ID | RESENT {
             return Err(Malformed("unknown flag"));
         }
+
         let has = |flag: u8| flags & flag != 0;
         let id = if has(HAS_ID) { Some(CommitId(frame.take()?)) } else { None };
         let resent = if has(RESENT) { Some(frame.take()?) } else { None };

@@ -268,6 +268,7 @@ fn lists_and_frames_are_bounded() {
     let refused = Err(Malformed("a list is longer than its limit or its frame"));
     assert_eq!(read_many(&[0x91, 0x4e]), refused, "10,001 keys");
     assert_eq!(read_many(&[0xff, 0xff, 0xff, 0xff, 0x0f]), refused, "2^32 keys");
+
     let endless = [0xff; 11];
     assert_eq!(read_many(&endless), Err(Malformed("a number has more than 64 bits")));
     let length = u32::try_from(FRAME_BYTES_MAX + 1).unwrap().to_le_bytes();
@@ -297,6 +298,7 @@ fn the_largest_transaction_and_page_fit() {
         assert!(bytes.len() <= FRAME_BYTES_MAX / part, "{}", bytes.len());
         assert!(Request::take(&bytes).is_ok());
     }
+
     let entry = |bytes: usize| Entry {
         key: vec![0; limits::KEY_BYTES_MAX].into(),
         value: Value {
@@ -307,6 +309,7 @@ fn the_largest_transaction_and_page_fit() {
     };
     let mut entries = vec![entry(0); limits::PAGE_BYTES_MAX / limits::KEY_BYTES_MAX];
     entries.push(entry(limits::VALUE_BYTES_MAX));
+
     let page = Page { entries, more: true };
     let bytes = bytes_of(|out| Response::Page { id: 1, revision: 1, page }.put(out));
     assert!(bytes.len() <= FRAME_BYTES_MAX, "{}", bytes.len());

@@ -198,6 +198,7 @@ impl Authority {
             host,
             ..TokenRow::default()
         };
+
         let key = token_key(token.secret());
         let row = &row;
         let delete_at = Some(expires.plus(TOKEN_RETENTION));
@@ -291,6 +292,7 @@ impl Authority {
                     chain.first().and_then(|leaf| HostCredential::of(leaf))
                 }
             };
+
             if let Some(host) = &host {
                 host.check(&tx, now).await?;
             } else if !matches!(proof, Proof::Local)
@@ -340,12 +342,14 @@ impl Authority {
         let span = Span { from: now, lasts: ttl };
         let leaf =
             signing::requested(&self.unseal(row)?, &identity, host, &request.key_request, span)?;
+
         // After a rotation the root stays trusted for this long, so that none of its leaves is cut off.
         let ttl_ms = whole_millis(ttl);
         if row.longest_leaf_ms < ttl_ms {
             let row = RootRow { longest_leaf_ms: ttl_ms, ..row.clone() };
             tx.put(&ROOTS, &(number,), &row, None);
         }
+
         let mut chain = vec![leaf.to_vec()];
         chain.extend(roots.cross_signatures(now));
         Ok(EnrolAnswer {
@@ -382,6 +386,7 @@ impl Authority {
         let mut chain = vec![leaf];
         chain.extend(roots.cross_signatures(now).into_iter().map(CertificateDer::from));
         chain.extend(bundle);
+
         let certificate = certified(&PrivatePkcs8KeyDer::from(key).into(), chain)?;
         let world = Arc::clone(self.space.world());
         let check: ChainCheck =
@@ -439,6 +444,7 @@ impl Authority {
                 "the maximum number of trusted roots is reached: wait until one is retired, or retire one",
             ));
         }
+
         let crossed =
             signing::crossed(&self.unseal(old)?, new, &new_row.trust_domain, self.root_span())?;
         let leaves = Duration::from_millis(old.longest_leaf_ms).max(self.settings.leaf_ttl);
@@ -478,6 +484,7 @@ impl Authority {
             retired.iter().for_each(|number| tx.delete(&ROOTS, &(*number,)));
             Ok((!retired.is_empty(), roots.is_old(now)))
         };
+
         let (has_removed, is_old) = self.transact(body).await?;
         if is_old {
             // Check again in the transaction: all processes that share the authority get here at the same time.
@@ -513,6 +520,7 @@ fn consume_token(
     if row.expires_ms <= now.0 {
         return Err(Refused::ExpiredToken);
     }
+
     let namespace = namespace_or_default(&request.namespace);
     if row.namespace != namespace || row.app_id != request.app_id {
         return Err(Refused::TokenForAnother {

@@ -60,6 +60,7 @@ async fn a_store_without_its_seal_signs_nothing() {
     assert_eq!(stranger.issue("", "shop").await.unwrap_err(), AuthorityError::Sealed);
     assert_eq!(stranger.rotate().await.unwrap_err(), AuthorityError::Sealed);
     assert!(stranger.status().await.is_ok());
+
     let empty = Authority::new(
         outrigger_keyspace::Space::new(
             outrigger_keyspace::memory::Memory::new(fixture.world.clone()),
@@ -102,10 +103,12 @@ async fn an_answer_that_was_lost_is_given_again() {
         assert!(!format!("{request:?}").contains("secret"));
         fixture.authority.enrol(&request, None).await
     };
+
     let own = KeyRequest::new().unwrap();
     let other = KeyRequest::new().unwrap();
     ask(&own).await.unwrap();
     assert_eq!(code(&ask(&other).await.unwrap_err()), "ERR_IDENTITY_TOKEN_USED");
+
     let answer = ask(&own).await.unwrap();
     fixture.own(own.clone().answered(answer, "", "shop").unwrap());
     fixture.pass(Duration::from_secs(15 * 60));
@@ -131,6 +134,7 @@ async fn a_host_renews_with_the_certificate_it_has() {
         fixture.own(held).replace(next.clone()).unwrap();
         held = next;
     }
+
     // The certificate of another app is not taken, and what was there stays.
     let own = fixture.own(held);
     let other = fixture.authority.issue("prod", "bank").await.unwrap();
@@ -154,6 +158,7 @@ async fn certificates_of_before_and_after_a_rotation_trust_each_other() {
             assert!(all.iter().all(|other| trusts(&fixture, one, other)), "round {round}");
         }
     }
+
     // As many as can be trusted.
     assert!(matches!(fixture.authority.rotate().await, Err(AuthorityError::Roots(_))));
     fixture.pass(DAY + HOUR);

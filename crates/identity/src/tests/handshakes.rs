@@ -24,6 +24,7 @@ async fn shake(
         stream.flush().await.map_err(|e| e.to_string())?;
         Ok::<_, String>(shown)
     };
+
     let call = async {
         let name = ServerName::try_from("x.app.outrigger").unwrap();
         let stream = TlsConnector::from(Arc::new(client)).connect(name, near).await;
@@ -31,6 +32,7 @@ async fn shake(
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
         stream.read_exact(&mut [0; 5]).await.map_err(|e| e.to_string())
     };
+
     let (served, called) = tokio::join!(serve, call);
     match (served, called) {
         (Ok(shown), Ok(_)) => Ok(shown),
@@ -87,6 +89,7 @@ async fn an_app_without_a_certificate_is_not_served() {
     );
     let outcome = shake(bank.server().unwrap(), anonymous).await.unwrap_err();
     assert!(!outcome.is_empty());
+
     // And without any at all.
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let roots = Arc::new({
@@ -95,6 +98,7 @@ async fn an_app_without_a_certificate_is_not_served() {
         store.add(CertificateDer::from_pem_slice(roots.as_bytes()).unwrap()).unwrap();
         store
     });
+
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
@@ -156,6 +160,7 @@ async fn an_authority_is_known_by_the_root_in_the_token() {
     let (stranger, _) = other.authority.server().await.unwrap();
     let outcome = shake(stranger, config()).await.unwrap_err();
     assert!(outcome.contains("ERR_IDENTITY_OTHER_ROOT"), "{outcome}");
+
     // Also when the root has been followed by another since.
     fixture.authority.rotate().await.unwrap();
     let (server, _) = fixture.authority.server().await.unwrap();
@@ -179,6 +184,7 @@ async fn a_new_certificate_is_used_from_the_next_connection_on() {
     fixture.pass(HOUR * 20);
     fixture.authority.rotate().await.unwrap();
     shop.replace(fixture.authority.issue("", "shop").await.unwrap()).unwrap();
+
     // One knows of the new root, the other does not.
     let shown = shake(server.clone(), client.clone()).await.unwrap().unwrap();
     assert_eq!(shown.1, shop.expires());

@@ -95,6 +95,7 @@ async fn a_credential_that_the_copy_lacks_is_looked_up() {
         async |held: &Credentials| fixture.soon(revocations.refused(&held.chain, None)).await;
     assert_eq!(refused(&lost).await, Some("ERR_IDENTITY_HOST_UNKNOWN"));
     assert_eq!((refused(&new).await, refused(&unnamed).await), (None, None));
+
     let mut open = pin!(revocations.refused(&new.chain, None));
     assert_eq!(fixture.soon(&mut open).await, None);
     fixture.pass(HOUR);

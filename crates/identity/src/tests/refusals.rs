@@ -94,6 +94,7 @@ fn certificates_that_name_no_app() {
     for uris in [[SHOP, "spiffe://public/ns/default/bank"], [SHOP, SHOP]] {
         table.push(("two", vec![leaf(&root, named(&uris))], Usage::Client, "NOT_ONE_NAME"));
     }
+
     for uri in [
         "https://public/ns/default/shop",
         "spiffe://public/ca",
@@ -104,6 +105,7 @@ fn certificates_that_name_no_app() {
     ] {
         table.push((uri, vec![leaf(&root, named(&[uri]))], Usage::Server, "NOT_AN_APP"));
     }
+
     let other = vec![leaf(&root, named(&["spiffe://other/ns/default/shop"]))];
     table.push(("another domain", other, Usage::Client, "OTHER_DOMAIN"));
     all_refused(&root, table);
@@ -122,6 +124,7 @@ fn certificates_out_of_their_time() {
         ("never", vec![at(NOW.0 + 999 * hour, HOUR)], Usage::Client, "NOT_YET_VALID"),
     ];
     all_refused(&root, table);
+
     // Clocks may differ by a quarter of an hour.
     for from in [NOW.0 + 14 * minute, NOW.0 - 74 * minute] {
         assert_eq!(judge(&root, &[at(from, HOUR)], Usage::Client), SHOP);
@@ -145,6 +148,7 @@ fn certificates_that_lead_nowhere() {
     renamed[at..at + 4].copy_from_slice(b"bank");
     let mut params = CertificateParams::default();
     named(&[SHOP])(&mut params);
+
     let itself = params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone();
     let strangers = leaf(&other, named(&[SHOP]));
     let below = vec![leaf(&inner, named(&[SHOP])), inner.der.clone()];
@@ -157,6 +161,7 @@ fn certificates_that_lead_nowhere() {
         ("the name changed", vec![renamed.into()], Usage::Client, "UNTRUSTED"),
         ("the root itself", vec![root.der.clone()], Usage::Client, "IS_AUTHORITY"),
     ];
+
     for (usage, purpose) in [
         (Usage::Client, ExtendedKeyUsagePurpose::ServerAuth),
         (Usage::Server, ExtendedKeyUsagePurpose::ClientAuth),
@@ -165,6 +170,7 @@ fn certificates_that_lead_nowhere() {
         let for_other = leaf(&root, shop(|params| params.extended_key_usages = vec![purpose]));
         table.push(("for something else", vec![for_other], usage, "UNTRUSTED"));
     }
+
     let ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let signs = leaf(&root, shop(|params| params.is_ca = ca));
     let may = leaf(&root, shop(|params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]));
@@ -190,6 +196,7 @@ fn what_an_app_cannot_use_is_refused_before_it_is_used() {
     assert_eq!(own(&stranger, vec![certificate.clone()], bundle()), "ERR_IDENTITY_KEY_MISMATCH");
     assert_eq!(own(&key, vec![], bundle()), "ERR_IDENTITY_NO_CERTIFICATE");
     assert_eq!(own(&key, vec![certificate.clone()], vec![]), "ERR_IDENTITY_UNTRUSTED");
+
     let (ca, ca_key) = written(&root, day(), named(&["spiffe://public/ca"]));
     assert_eq!(own(&ca_key, vec![ca], bundle()), "ERR_IDENTITY_NOT_AN_APP");
     let pem = |text: &str| crate::crypto::pem(text, b"x");
@@ -210,12 +217,14 @@ async fn tokens_and_requests_that_get_nothing() {
     assert_eq!(outcome(first.secret(), "", "shop").await, "");
     assert_eq!(outcome(first.secret(), "", "shop").await, "ERR_IDENTITY_TOKEN_USED");
     assert_eq!(outcome(&[7; 32], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
+
     let second = token().await;
     assert_eq!(outcome(&second.secret()[..31], "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
     assert_eq!(outcome(second.root(), "", "shop").await, "ERR_IDENTITY_TOKEN_UNKNOWN");
     assert_eq!(outcome(second.secret(), "", "bank").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
     assert_eq!(outcome(second.secret(), "prod", "shop").await, "ERR_IDENTITY_TOKEN_FOR_ANOTHER");
     assert_eq!(outcome(&[], "", "shop").await, "ERR_IDENTITY_NO_PROOF");
+
     // What was refused has not used it up.
     assert_eq!(outcome(second.secret(), "default", "shop").await, "");
     let late = token().await;
@@ -240,6 +249,7 @@ async fn tokens_and_requests_that_get_nothing() {
     let key = KeyRequest::new().unwrap();
     assert_eq!(ask(key.request().to_vec(), "shop").await, "");
     assert_eq!(ask(key.request().to_vec(), "bank").await, "ERR_IDENTITY_SOMEBODY_ELSE");
+
     let mut forged = key.request().to_vec();
     *forged.last_mut().unwrap() ^= 1;
     let asking = |write: &dyn Fn(&mut CertificateParams)| {
@@ -248,6 +258,7 @@ async fn tokens_and_requests_that_get_nothing() {
         write(&mut params);
         params.serialize_request(&pair).unwrap().der().to_vec()
     };
+
     let bad = [
         Vec::new(),
         b"hello".to_vec(),
@@ -259,6 +270,7 @@ async fn tokens_and_requests_that_get_nothing() {
         asking(&|params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)),
     ];
     assert_eq!(ask(asking(&|params| named(&[SHOP])(params)), "shop").await, "");
+
     for request in bad {
         assert_eq!(ask(request, "shop").await, "ERR_IDENTITY_BAD_REQUEST");
     }

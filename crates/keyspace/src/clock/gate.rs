@@ -48,6 +48,7 @@ impl Gate {
             }
             world.sleep(POLL_INTERVAL).await;
         }
+
         let is_wrong = world.host_wall().distance(self.engine.now()) > 2 * TOLERANCE;
         self.opens.get_or_init(|| {
             Deadline::after(world, if is_wrong { DISTRUSTED_FOR } else { Duration::ZERO })

@@ -45,11 +45,13 @@ pub(super) async fn each_bound_has_its_own_error_and_no_effect(fixture: &Fixture
             CommitError::TooManyStamped { count: many },
         ),
     ];
+
     for (mut writes, expected) in cases {
         writes.push(put("witness", "1"));
         let outcome = fixture.try_write(writes).await;
         fixture.check_eq(outcome.map(|_| ()), Err(expected), "each bound has its own error");
     }
+
     let everything = crate::KeyRange::all();
     fixture.check_eq(
         fixture.keys(&everything).await,
@@ -70,6 +72,7 @@ pub(super) async fn the_bound_itself_is_within_bounds(fixture: &Fixture) {
         Some(VALUE_BYTES_MAX),
         "the longest key",
     );
+
     let longest = [&stamped[..], &committed.stamp(0).to_bytes()].concat();
     fixture.check(
         fixture.expect_ok(snapshot.get(&longest).await).is_some(),

@@ -16,6 +16,7 @@ pub(super) async fn a_huge_range_goes_in_one_commit(fixture: &Fixture) {
         fixture.write(rows.collect()).await;
     }
     fixture.write(vec![put("q", "before"), put("q0", "after")]).await;
+
     let range = KeyRange::prefix("q/");
     let before = fixture.pinned().await;
     let mut watch = fixture.engine.watch(KeyRange::new("q/050000", "q/050000\0"));
@@ -63,6 +64,7 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
     fixture.write(vec![put("d", "1"), put("x", "1")]).await;
     let read_revision = fixture.pinned().await.revision();
     fixture.write(vec![clear("c", "f")]).await;
+
     let reading = async |read_keys: &[&str], read_ranges: &[KeyRange]| {
         let read_keys = keys(read_keys);
         let read_ranges = read_ranges.to_vec();
@@ -71,6 +73,7 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
             Transaction { read_revision, read_keys, read_ranges, writes, ..<_>::default() };
         fixture.engine.commit(transaction).await.map(|_| ())
     };
+
     let conflict = || Err(CommitError::Conflict);
     for inside in ["c", "d", "e", "ez"] {
         let outcome = reading(&[inside], &[]).await;
@@ -80,6 +83,7 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
         let outcome = reading(&[outside], &[]).await;
         fixture.check_eq(outcome, Ok(()), "a clear changes nothing outside");
     }
+
     let ranges = [("a", "cc"), ("ca", "cb"), ("ez", "z"), ("a", "z"), ("c", "f")];
     for (from, to) in ranges {
         let outcome = reading(&[], &[KeyRange::new(key(from), key(to))]).await;
@@ -89,6 +93,7 @@ pub(super) async fn a_clear_conflicts_with_every_reader_of_its_range(fixture: &F
         let outcome = reading(&[], &[KeyRange::new(key(from), key(to))]).await;
         fixture.check_eq(outcome, Ok(()), "a clear changes no range beside it, and no empty one");
     }
+
     let fresh = fixture.pinned().await.revision();
     let read_keys = keys(&["d"]);
     let writes = vec![put("d", "2")];
@@ -127,6 +132,7 @@ pub(super) async fn a_clear_takes_what_came_before_it_and_nothing_after(fixture:
         "writes and clears take effect in their order",
     );
     fixture.check_eq(fixture.text("b").await.as_deref(), Some("2"), "a put after a clear stays");
+
     let n = fixture.get("n").await.map(|value| (value.bytes, value.expires_at));
     fixture.check_eq(
         n,
@@ -144,6 +150,7 @@ pub(super) async fn what_expired_in_a_clear_stays_dead(fixture: &Fixture) {
     let names = ["forever", "gone", "later", "same", "sooner"];
     fixture.write(names.map(|name| put_until(name, "1", fixture.in_ms(100))).to_vec()).await;
     fixture.write(vec![Write::DeleteRange { range: KeyRange::all() }]).await;
+
     let mut watch = fixture.engine.watch(KeyRange::prefix("gone"));
     fixture
         .write(vec![
@@ -155,6 +162,7 @@ pub(super) async fn what_expired_in_a_clear_stays_dead(fixture: &Fixture) {
         .await;
     let all = KeyRange::all();
     fixture.clock.advance_ms(50);
+
     let expected = keys(&["forever", "later", "same"]);
     fixture.check_eq(
         fixture.keys(&all).await,
@@ -178,6 +186,7 @@ pub(super) async fn clears_add_up(fixture: &Fixture) {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let fill = async || fixture.write(names.map(|name| put(name, "1")).to_vec()).await;
     type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
+
     let cases: [Case<'_>; 7] = [
         (&[("b", "d"), ("c", "f")], &["a", "f", "g", "h"]),
         (&[("c", "f"), ("b", "d")], &["a", "f", "g", "h"]),
@@ -195,6 +204,7 @@ pub(super) async fn clears_add_up(fixture: &Fixture) {
         let backward = fixture.scan(&KeyRange::all(), Direction::Backward).await;
         fixture.check_eq(backward.len(), left.len(), "backward as well");
     }
+
     let many = (0..2_000).map(|i| clear(&format!("b{i}"), &format!("b{i}\0"))).collect();
     fill().await;
     fixture.write(many).await;

@@ -50,6 +50,7 @@ pub(super) async fn a_lost_update_is_refused(fixture: &Fixture) {
         "a refused commit changes nothing",
     );
     fixture.expect_ok(commit(fixture, winner.revision, &["a"], &[], vec![put("a", "4")]).await);
+
     let absent = fixture.snapshot().await.revision();
     fixture.write(vec![put("new", "1")]).await;
     let late = commit(fixture, absent, &["new"], &[], vec![put("x", "1")]).await;
@@ -83,6 +84,7 @@ pub(super) async fn phantoms_are_refused(fixture: &Fixture) {
             &format!("only a change inside counts: {write:?}"),
         );
     }
+
     let read = fixture.snapshot().await.revision();
     fixture.write(vec![put("r/9", "1")]).await;
     let empty = [KeyRange::new("r/9", "r/9"), KeyRange::new("z", "a")];
@@ -123,6 +125,7 @@ pub(super) async fn adds_conflict_with_readers_only(fixture: &Fixture) {
         Some(Bytes::copy_from_slice(&3_i64.to_le_bytes())),
         "adds do not conflict",
     );
+
     let reader = commit(fixture, read, &["n"], &[], vec![put("x", "1")]).await;
     refused(fixture, reader, "a reader of the counter conflicts with an add");
     let outcome = fixture.try_write(vec![put("x", "1"), add("text", 1)]).await;
@@ -145,6 +148,7 @@ pub(super) async fn a_transaction_may_take_its_time_but_not_forever(fixture: &Fi
     let age_ms = whole_millis(TRANSACTION_AGE_MAX);
     fixture.clock.advance_ms(age_ms - 1);
     fixture.write(vec![put("c", "1")]).await;
+
     let slow = commit(fixture, first, &["b"], &[], vec![put("d", "1")]).await;
     fixture.check(slow.is_ok(), "a transaction may take as long as the bound says");
     let conflict = commit(fixture, first, &["a"], &[], vec![put("d", "1")]).await;
@@ -153,6 +157,7 @@ pub(super) async fn a_transaction_may_take_its_time_but_not_forever(fixture: &Fi
         fixture.clock.advance_ms(age_ms + 1);
         fixture.write(vec![put("c", "2")]).await;
     }
+
     let outcome = commit(fixture, first, &["a"], &[], vec![put("d", "1")]).await;
     let honest = matches!(outcome, Err(CommitError::TooOld { .. } | CommitError::Conflict));
     fixture.check(honest, "a change may be forgotten, but then the reader is refused");
@@ -175,6 +180,7 @@ pub(super) async fn transact_runs_again_until_it_fits(fixture: &Fixture) {
         fixture.expect_ok(fixture.space.transact(deadline(), body).await);
     };
     futures_util::future::join_all((0..8).map(increment)).await;
+
     let sum = fixture.get("n").await.map(|value| value.bytes);
     fixture.check_eq(
         sum,

@@ -15,6 +15,7 @@ pub(super) async fn a_key_is_absent_once_it_is_due(fixture: &Fixture) {
         ])
         .await;
     fixture.clock.advance_ms(99);
+
     let before = fixture.pinned().await;
     let value = fixture.get("a").await;
     fixture.check_eq(
@@ -24,6 +25,7 @@ pub(super) async fn a_key_is_absent_once_it_is_due(fixture: &Fixture) {
     );
     fixture.clock.advance_ms(1);
     fixture.check_eq(fixture.get("a").await, None, "a key is absent from the instant it is due");
+
     let all = KeyRange::all();
     fixture.check_eq(fixture.keys(&all).await, keys(&["b", "c"]), "a scan does not find it");
     let snapshot = fixture.snapshot().await;
@@ -33,6 +35,7 @@ pub(super) async fn a_key_is_absent_once_it_is_due(fixture: &Fixture) {
         vec![false, true],
         "nor does get_many",
     );
+
     let old = fixture.expect_ok(before.scan(&all, 9, Direction::Forward).await).entries.len();
     fixture.check_eq(old, 3, "a snapshot from before still holds it");
     fixture.check(snapshot.revision() > before.revision(), "its absence has a revision of its own");
@@ -69,6 +72,7 @@ pub(super) async fn expiry_follows_the_last_write(fixture: &Fixture) {
         .await;
     fixture.write(vec![put("gone", "2")]).await;
     fixture.clock.advance_ms(50);
+
     let all = KeyRange::all();
     let expected = keys(&["forever", "gone", "longer"]);
     fixture.check_eq(fixture.keys(&all).await, expected, "the last write decides about expiry");
@@ -99,6 +103,7 @@ pub(super) async fn expiry_counts_as_a_change(fixture: &Fixture) {
         fixture.check_eq(outcome, Err(CommitError::Conflict), "what was read has expired since");
     }
     fixture.expect_ok(fixture.engine.commit(reading(&["b"], &[KeyRange::prefix("b")])).await);
+
     let mut watch = fixture.engine.watch(KeyRange::prefix("c"));
     fixture.write(vec![put_until("c", "1", fixture.in_ms(10))]).await;
     let written = watch.changed().await;

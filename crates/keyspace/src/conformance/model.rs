@@ -50,6 +50,7 @@ impl Model {
         let changed = |wanted: &dyn Fn(&Bytes) -> bool| {
             self.changed_at.iter().any(|(key, at)| wanted(key) && *at > read_moment)
         };
+
         // A clear counts for all of its range, for the gaps too.
         let cleared = |wanted: &dyn Fn(&KeyRange) -> bool| {
             self.cleared_at.iter().any(|(range, at)| wanted(range) && *at > read_moment)
@@ -65,6 +66,7 @@ impl Model {
         {
             reasons.push(CommitError::Conflict);
         }
+
         if self.clone().apply(&transaction.writes, 0).is_err() {
             reasons.push(CommitError::NotACounter);
         }

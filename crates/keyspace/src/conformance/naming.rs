@@ -30,6 +30,7 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
             "a repeat is answered as the first time",
         );
     }
+
     let relaxed = Transaction { durability: Durability::Relaxed, ..once.clone() };
     fixture.check_eq(commit(fixture, &relaxed).await, first, "whatever it promises");
     fixture.check_eq(sum(fixture).await, Some(counter(1)), "and changes nothing");
@@ -37,6 +38,7 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
     fixture.check_eq(lines, 1, "not a stamped write either");
     let woken = futures_util::FutureExt::now_or_never(watch.changed());
     fixture.check_eq(woken, None, "and wakes no watch");
+
     let other = named(fixture, once.writes.clone());
     fixture.check(
         commit(fixture, &other).await.revision > first.revision,
@@ -45,6 +47,7 @@ pub(super) async fn a_repeated_commit_is_applied_once(fixture: &Fixture) {
     for _ in 0..2 {
         commit(fixture, &Transaction { id: None, ..once.clone() }).await;
     }
+
     fixture.check_eq(sum(fixture).await, Some(counter(4)), "without a name each one counts");
     fixture.check_eq(
         commit(fixture, &once).await,
@@ -66,6 +69,7 @@ pub(super) async fn a_repeat_is_known_whatever_changed_since(fixture: &Fixture) 
     fixture.check_eq(outcome, Ok(first), "a repeat is not in conflict with its own first try");
     fixture.write(vec![put("a", "3")]).await;
     fixture.write(vec![put("n", "no counter any more")]).await;
+
     let outcome = fixture.engine.commit(update.clone()).await;
     fixture.check_eq(outcome, Ok(first), "nor with what came after");
     let age_ms = u64::try_from(COMMIT_ID_AGE_MAX.as_millis()).unwrap_or(0);
@@ -106,18 +110,21 @@ pub(super) async fn a_refused_commit_runs_again(fixture: &Fixture) {
     };
     let outcome = attempt(old, vec![put("b", "1")]).await;
     fixture.check_eq(outcome, Err(CommitError::Conflict), "it read what has changed");
+
     let outcome = attempt(new, vec![add("n", 1)]).await;
     fixture.check_eq(
         outcome,
         Err(CommitError::NotACounter),
         "a refusal is not an outcome to repeat",
     );
+
     let empty = Write::Delete { key: key("") };
     fixture.check_eq(
         attempt(new, vec![empty]).await,
         Err(CommitError::KeyEmpty),
         "nor is this one",
     );
+
     let accepted = fixture.expect_ok(attempt(new, vec![put("b", "2")]).await);
     fixture.check_eq(fixture.text("b").await.as_deref(), Some("2"), "after refusals it runs again");
     let outcome = attempt(old, vec![put("b", "3")]).await;

@@ -106,6 +106,7 @@ impl Suite {
         for chunk in seed.chunks_mut(8) {
             chunk.copy_from_slice(&self.random().to_le_bytes());
         }
+
         let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         for _ in 0..cases {
@@ -163,6 +164,7 @@ impl Suite {
             }
             run.hold().await?;
         }
+
         for held in &run.held {
             held.compare().await?;
         }
@@ -224,6 +226,7 @@ impl Run {
             durability: if relaxed { Durability::Relaxed } else { Durability::Flush },
             ..Transaction::default()
         };
+
         let reasons = self.model.reasons_against(&transaction, held.model.moment);
         let aged = self.fixture.clock.mono().since(held.taken) > TRANSACTION_AGE_MAX;
         match self.fixture.engine.commit(transaction.clone()).await {
@@ -272,6 +275,7 @@ impl Run {
         if self.fixture.clock.mono().since(*at) > COMMIT_ID_AGE_MAX {
             return Ok(());
         }
+
         match self.fixture.engine.commit(transaction.clone()).await {
             Ok(again) if again == *committed => Ok(()),
             other => Err(format!("a repeat of {committed:?} was answered {other:?}")),
@@ -327,6 +331,7 @@ impl Held {
         if found != expected {
             return Err(format!("a scan found {found:?}, expected {expected:?}"));
         }
+
         let mut found = self.paged(Direction::Backward).await?;
         found.reverse();
         if found != expected {
@@ -354,6 +359,7 @@ impl Held {
                 Direction::Forward => rest = rest.after(&last.key),
                 Direction::Backward => rest.end = Some(last.key.clone()),
             }
+
             let more = page.more;
             found.extend(page.entries);
             if !more {

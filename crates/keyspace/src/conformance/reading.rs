@@ -21,6 +21,7 @@ pub(super) async fn what_is_put_is_read(fixture: &Fixture) {
     fixture.check_eq(value.as_ref().map(|v| v.bytes.clone()), Some(key("1")), "a put is read back");
     fixture.check_eq(value.map(|v| v.revision), Some(first.revision), "a value knows its revision");
     fixture.check_eq(fixture.text("b").await.as_deref(), Some(""), "an empty value is a value");
+
     let second = fixture.write(vec![put("a", "2"), delete("b")]).await;
     let snapshot = fixture.snapshot().await;
     let many = fixture.expect_ok(snapshot.get_many(&keys(&["b", "a", "none", "a"])).await);
@@ -54,6 +55,7 @@ pub(super) async fn keys_are_in_byte_order(fixture: &Fixture) {
     .into_iter()
     .map(Bytes::from_static)
     .collect();
+
     // Written in another order than they sort in, and in two commits.
     for half in [1, 0] {
         let writes = sorted.iter().skip(half).step_by(2).rev().map(|key| Write::Put {
@@ -63,6 +65,7 @@ pub(super) async fn keys_are_in_byte_order(fixture: &Fixture) {
         });
         fixture.write(writes.collect()).await;
     }
+
     let all = KeyRange::all();
     fixture.check_eq(fixture.keys(&all).await, sorted.clone(), "a scan is in byte order");
     let backward: Vec<Bytes> =
@@ -84,6 +87,7 @@ pub(super) async fn ranges_include_their_start_and_exclude_their_end(fixture: &F
         (KeyRange::new("b", "b"), &[]),
         (KeyRange::new("c", "a"), &[]),
     ];
+
     for (range, expected) in cases {
         fixture.check_eq(
             fixture.keys(&range).await,
@@ -107,6 +111,7 @@ pub(super) async fn pages_are_bounded_and_say_whether_there_is_more(fixture: &Fi
             fixture.check_eq(page.more, more, "a page says whether there is more");
         }
     }
+
     let count = PAGE_ENTRIES_MAX + 1;
     let many = (0..count).map(|i| put(&format!("many/{i:06}"), "v")).collect();
     fixture.write(many).await;
@@ -118,6 +123,7 @@ pub(super) async fn pages_are_bounded_and_say_whether_there_is_more(fixture: &Fi
         (PAGE_ENTRIES_MAX, true),
         "pages are bounded",
     );
+
     let last = page.entries.last().map(|entry| entry.key.clone()).unwrap_or_default();
     let rest = fixture.expect_ok(snapshot.scan(&range.after(&last), 9, Direction::Forward).await);
     fixture.check_eq(
@@ -158,6 +164,7 @@ pub(super) async fn a_snapshot_never_changes(fixture: &Fixture) {
         };
         fixture.write(writes).await;
     }
+
     fixture.check_eq(snapshot.revision(), first.revision, "a snapshot keeps its revision");
     fixture.check_eq(everything(fixture, &snapshot).await, before, "a snapshot keeps its contents");
     fixture.check(fixture.snapshot().await.revision() > first.revision, "a new snapshot is newer");
@@ -169,6 +176,7 @@ pub(super) async fn levels_are_as_fresh_as_they_say(fixture: &Fixture) {
         let snapshot = fixture.expect_ok(fixture.engine.snapshot(level).await);
         fixture.check(snapshot.revision() >= first.revision, "a commit that was answered is seen");
     }
+
     let next = first.revision + 1;
     let waiting = fixture.engine.snapshot(Level::AtLeast(next));
     let ahead = async {
@@ -188,6 +196,7 @@ pub(super) async fn odd_questions_have_plain_answers(fixture: &Fixture) {
     fixture.check_eq(snapshot.get(b"").await, Ok(None), "there is no empty key");
     fixture.check_eq(snapshot.get(&long).await, Ok(None), "there is no endless key");
     fixture.check_eq(snapshot.get_many(&[]).await, Ok(Vec::new()), "no keys, no values");
+
     let many = snapshot.get_many(&[Bytes::new(), long.clone()]).await;
     fixture.check_eq(many, Ok(vec![None, None]), "get_many answers as get does");
     for range in [

@@ -16,6 +16,7 @@ pub(super) async fn a_relaxed_commit_is_seen_at_once_and_judged_as_any(fixture: 
     fixture.check_eq(watch.changed().await, first.revision, "and wakes");
     let at_least = fixture.expect_ok(fixture.engine.snapshot(Level::AtLeast(first.revision)).await);
     fixture.check(at_least.revision() >= first.revision, "and has its place in the order");
+
     let stale = Transaction { read_keys: keys(&["a"]), read_revision: 0, ..relaxed };
     let outcome = fixture.engine.commit(stale).await;
     fixture.check_eq(
@@ -41,6 +42,7 @@ pub(super) async fn relaxed_and_flushed_commits_share_one_order(fixture: &Fixtur
                 fixture.expect_ok(fixture.engine.commit(of(durability, writes)).await).revision;
             fixture.check(revision > last, "a writer's commits are in the order it sent them");
             last = revision;
+
             let snapshot = fixture.snapshot().await;
             let found = fixture.expect_ok(snapshot.get(name.as_bytes()).await);
             let found = found.map(|value| (value.bytes, value.revision));
@@ -52,6 +54,7 @@ pub(super) async fn relaxed_and_flushed_commits_share_one_order(fixture: &Fixtur
         }
     };
     join_all((0..8).map(writer)).await;
+
     let sum = fixture.get("n").await.map(|value| value.bytes);
     let all = i64::try_from(8 * EACH).unwrap_or(0);
     fixture.check_eq(sum, Some(counter(all)), "none is lost and none is done twice");
@@ -67,6 +70,7 @@ pub(super) async fn a_space_decides_for_all_its_commits(fixture: &Fixture) {
     let relaxed = space.with_durability(Durability::Relaxed);
     fixture.check_eq(relaxed.durability().name(), "relaxed", "and then it says so");
     fixture.expect_ok(relaxed.write(vec![put("a", "1")]).await);
+
     let deadline =
         outrigger_kernel::Deadline::after(&*fixture.clock, std::time::Duration::from_secs(60));
     let body = async |tx: crate::Tx| {

@@ -60,6 +60,7 @@ pub(super) async fn what_wakes_is_visible(fixture: &Fixture) {
         }
         fixture.check(false, "twenty changes wake twenty times at most");
     };
+
     let writer = async {
         for i in 1..=20 {
             fixture.write(vec![put("a", &i.to_string())]).await;
@@ -98,6 +99,7 @@ pub(super) async fn a_slow_reader_is_told_of_all_at_once(fixture: &Fixture) {
         let writes = vec![put(&format!("s/{}", round % 7), "1"), put("elsewhere", "1")];
         last = fixture.write(writes).await.revision;
     }
+
     let mut reported = slow.changed().await;
     let mut calls = 1;
     while reported < last {
@@ -128,6 +130,7 @@ pub(super) async fn no_watch_misses_the_last_change(fixture: &Fixture) {
         }
         fixture.write(vec![put(&format!("n/{number}/end"), "end")]).await;
     };
+
     // Some readers just wait, some cancel each wait at first, and some replace their watch.
     let reader = async |number: usize| {
         let range = KeyRange::prefix(format!("n/{}/", number % WRITERS));
@@ -138,6 +141,7 @@ pub(super) async fn no_watch_misses_the_last_change(fixture: &Fixture) {
             if number % 3 == 2 && turn % 4 == 3 {
                 watch = fixture.engine.watch(range.clone());
             }
+
             let snapshot = fixture.snapshot().await;
             let found = fixture.expect_ok(snapshot.get(last.as_bytes()).await);
             if found.is_some_and(|value| ended(&value.bytes)) {
@@ -153,6 +157,7 @@ pub(super) async fn no_watch_misses_the_last_change(fixture: &Fixture) {
         }
         0
     };
+
     let writing = futures_util::future::join_all((0..WRITERS).map(writer));
     let reading = futures_util::future::join_all((0..3 * WRITERS).map(reader));
     let (turns, _) = futures_util::future::join(reading, writing).await;

@@ -69,6 +69,7 @@ pub(super) async fn stamps_are_unique_and_in_commit_order(fixture: &Fixture) {
             expected.push((Bytes::from(stored), key(&format!("{round}.{index}"))));
         }
     }
+
     let found = fixture.scan(&KeyRange::prefix("log/"), Direction::Forward).await;
     let found: Vec<_> = found.into_iter().map(|e| (e.key, e.value.bytes)).collect();
     fixture.check_eq(found, expected, "stamped keys sort in commit order");
@@ -104,6 +105,7 @@ pub(super) async fn a_checkpoint_is_taken_or_refused(fixture: &Fixture) {
         // Only its author knows where a durable engine may write: its own tests take the copy and open it.
         return;
     }
+
     match fixture.engine.checkpoint(std::path::Path::new("nowhere")).await {
         Err(ReadError::Unavailable(reason)) => {
             fixture.check(!reason.is_empty(), "a refusal says why")

@@ -19,6 +19,7 @@ pub(super) fn check(transaction: &Transaction) -> Result<usize, CommitError> {
             }
         };
     }
+
     if stamped > limits::STAMPED_WRITES_MAX {
         return Err(CommitError::TooManyStamped { count: stamped });
     }

@@ -55,6 +55,7 @@ impl<'a> Expansion<'a> {
             }
             self.overlay.insert(change.key, change.value);
         }
+
         if planted::is(Bug::ClearsLast) {
             let Self { clears, overlay, .. } = &mut self;
             overlay.retain(|key, _| !clears.contains(key));
@@ -93,6 +94,7 @@ impl<'a> Expansion<'a> {
         if range.is_empty() {
             return;
         }
+
         let start = Bound::Included(&range.start[..]);
         let end = range.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let removed: Vec<Bytes> =

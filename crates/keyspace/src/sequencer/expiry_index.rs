@@ -37,6 +37,7 @@ impl ExpiryIndex {
         {
             self.by_time.remove(&(at, key));
         }
+
         let is_beyond = |(from, first): &(Wall, Arc<[u8]>)| {
             expires_at.is_some_and(|at| (at, key) >= (*from, &first[..]))
         };
@@ -44,6 +45,7 @@ impl ExpiryIndex {
         if end.as_ref().is_some_and(is_beyond) {
             return;
         }
+
         if let Some(at) = expires_at {
             // Copy: `key` may be a slice that keeps a large request alive.
             let key: Arc<[u8]> = Arc::from(key);

@@ -293,6 +293,7 @@ impl Sequencer {
         let target = self.target(now);
         self.window.forget(mono);
         self.ids.forget(mono);
+
         // A step in which all entries are stale changes nothing and uses no revision; continue with the next step.
         while self.expiry_index.first().is_some_and(|due| due <= target) {
             let changes = self.step(target, latest)?;
@@ -320,6 +321,7 @@ impl Sequencer {
         let last = due.last().map_or(target, |(at, _)| *at);
         // The changes of a plan are ordered by key.
         due.sort_unstable_by(|(_, left), (_, right)| left.cmp(right));
+
         // All are asked for before any error counts, so that an engine can fetch those that it lacks together.
         let lookups: Vec<_> = due.iter().map(|(_, key)| latest.expiry(key)).collect();
         let expiries: Vec<_> = lookups.into_iter().collect::<Result<_, _>>()?;
@@ -335,6 +337,7 @@ impl Sequencer {
                 self.expiry_index.set(&key, expires_at);
             }
         }
+
         // A step that leaves due keys stops at the expiry of its last key, or just before it if other keys are due at
         // the same instant.
         self.time = match self.expiry_index.next() {
@@ -365,6 +368,7 @@ impl Sequencer {
         {
             return Ok(Plan::empty(committed));
         }
+
         if let Err(refusal) = self.check_reads(&transaction) {
             if let Some(id) = transaction.id
                 && planted::is(Bug::RememberRefused)
@@ -373,10 +377,12 @@ impl Sequencer {
             }
             return Err(refusal);
         }
+
         // Only a planted bug lets a duplicate get this far.
         if let Some(committed) = first_result {
             return Ok(Plan::empty(committed));
         }
+
         let expansion = Expansion::new(self.revision + 1, self.time, latest);
         let (clears, changes) = expansion.run(transaction.writes)?;
         if clears.is_empty() && changes.is_empty() {
@@ -410,6 +416,7 @@ impl Sequencer {
         if planted::is(Bug::TimeGoesBack) && self.revision.is_multiple_of(2) {
             committed.time.0 = committed.time.0.saturating_sub(1_000);
         }
+
         let keys = changes.iter().map(|change| &change.key[..]);
         self.window.record(self.revision, mono, keys, &clears);
         if let Some(id) = id

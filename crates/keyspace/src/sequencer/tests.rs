@@ -156,6 +156,7 @@ fn time_never_goes_back_and_many_due_keys_are_taken_in_steps() {
     for i in 0..10_000_u64 {
         bench.stored(format!("{i:05}"), Wall(1 + i / 2));
     }
+
     let mut taken = 0;
     let mut times = Vec::new();
     while let Some(plan) = bench.advance(Wall(100_000)) {
@@ -181,10 +182,12 @@ fn time_stops_before_evicted_expiries() {
             )]))
             .unwrap();
     }
+
     while bench.sequencer.expiries() > 4 {
         bench.sequencer.forget_latest_expiry();
     }
     assert_eq!(bench.sequencer.latest_expiry(), Some(Wall(13)));
+
     // Expiries beyond the horizon are not indexed; earlier expiries are.
     bench.commit(blind(vec![put("k", Some(14))])).unwrap();
     bench.commit(blind(vec![put("l", Some(12))])).unwrap();
@@ -195,6 +198,7 @@ fn time_stops_before_evicted_expiries() {
         bench.apply(&plan);
     }
     assert_eq!((gone, bench.sequencer.time()), (5, Wall(13)));
+
     // During a lookup, all expiries are indexed.
     assert_eq!(bench.sequencer.fill(), Some((Wall(14), key("e"))));
     bench.commit(blind(vec![put("m", Some(90))])).unwrap();
@@ -202,6 +206,7 @@ fn time_stops_before_evicted_expiries() {
         bench.sequencer.restore_expiry(name.as_bytes(), Wall(at));
     }
     bench.sequencer.end_filling(Some((Wall(16), key("g"))));
+
     let mut gone = 0;
     while let Some(plan) = bench.advance(Wall(100)) {
         gone += plan.changes.len();
@@ -222,6 +227,7 @@ fn an_expiry_evicted_during_a_lookup_is_looked_up_later() {
         assert_eq!(bench.sequencer.expiries(), 3);
         bench.sequencer.forget_latest_expiry();
         assert_eq!(bench.sequencer.horizon(), Some(Wall(20)), "nothing is known there yet");
+
         // An expiry as late as the evicted entry is not indexed either.
         bench.commit(blind(vec![put("e", Some(30))])).unwrap();
         assert_eq!(bench.sequencer.expiries(), 2);
@@ -288,6 +294,7 @@ fn later_writes_see_earlier_ones() {
             },
         ]))
         .unwrap();
+
     let stamped = |index| {
         let stamp = Stamp { revision, index }.to_bytes();
         Bytes::from([&b"s"[..], &stamp, b"!"].concat())
@@ -314,6 +321,7 @@ fn a_step_may_end_inside_one_instant() {
     for i in 0..10_000_u32 {
         bench.stored(format!("{i:05}"), Wall(50));
     }
+
     let mut sizes = Vec::new();
     let mut times = Vec::new();
     while let Some(plan) = bench.advance(Wall(60)) {
@@ -346,6 +354,7 @@ fn a_decision_is_valid_until_a_read_key_expires() {
     assert_eq!(until(&[], &[], 0), None);
     assert_eq!(until(&["c", "absent"], &[], 0), None);
     assert_eq!(until(&["c", "b", "a"], &[], 0), Some(Wall(20)));
+
     // The key is due, unless its expiry was extended and the entry is stale: time must not pass it unchecked.
     assert_eq!(until(&["a", "b"], &[], 20), Some(Wall(21)));
     assert_eq!(until(&[], &[KeyRange::prefix("b")], 0), Some(Wall(20)));
@@ -377,6 +386,7 @@ fn a_step_stays_within_its_predicted_bytes() {
         bench.stored(format!("{i:0bytes$}"), Wall(10 + i));
     }
     assert_eq!(bench.sequencer.step_bytes(Wall(9)), None);
+
     let mut taken = 0;
     let mut steps = 0;
     while let Some(asked) = bench.sequencer.step_bytes(Wall(200)) {

@@ -94,6 +94,7 @@ impl Window {
             commit.bytes += range_bytes(clear);
             self.active().push_clear(revision, clear);
         }
+
         self.clears += clears.len();
         for key in keys {
             let hash = self.hashing.of(key);

@@ -55,6 +55,7 @@ impl Availability {
         if is_answered {
             self.unanswered_since.store(0, SeqCst);
         }
+
         match result {
             // A read that follows the commit must see it.
             Ok(_) if self.is_unavailable.load(SeqCst) => self.is_unavailable.store(false, SeqCst),

@@ -32,6 +32,7 @@ async fn every_commit_has_the_durability_of_its_space() {
         let space = space.with_durability(durability);
         space.write(vec![write("a")]).await.unwrap();
         space.write_making_room(vec![write("b")]).await.unwrap();
+
         let body = async |tx: Tx| {
             tx.write(write("c"));
             Ok::<_, TransactError<Infallible>>(())
@@ -63,6 +64,7 @@ async fn the_read_revision_is_taken_after_the_reads() {
     space.write(vec![write("a")]).await.unwrap();
     engine.late.store(true, Ordering::SeqCst);
     assert_eq!(space.snapshot(Level::Linearizable).await.unwrap().revision(), 0);
+
     let body = async |tx: Tx| {
         assert_eq!(tx.read_revision(), 0);
         tx.get_raw(&Bytes::from("a")).await?;
@@ -87,6 +89,7 @@ async fn a_read_that_fails_is_tried_again_a_few_times() {
             tx.write(write("b"));
             Ok::<_, TransactError<Infallible>>(())
         };
+
         let outcome = space.transact(deadline, body).await;
         if failures <= READ_RETRIES_MAX {
             assert_eq!(outcome.unwrap().1.revision, 1);
@@ -112,6 +115,7 @@ async fn a_body_that_takes_too_long_writes_nothing() {
             Ok::<_, TransactError<Infallible>>(())
         }
     };
+
     let refused = space.transact(deadline, body).await.unwrap_err();
     assert!(matches!(refused, TransactError::Read(ReadError::Unavailable(_))), "{refused}");
     assert_eq!(world.mono(), deadline.0);

@@ -85,14 +85,17 @@ impl WatchIndex {
         if !cell.watches.is_empty() {
             return;
         }
+
         let prefix = common_prefix(&cell.range);
         self.cells[cell_id] = None;
         self.free.push(cell_id);
+
         let Some(cell_ids) = self.by_prefix.get_mut(&prefix) else { return };
         cell_ids.retain(|index| *index != cell_id);
         if !cell_ids.is_empty() {
             return;
         }
+
         self.by_prefix.remove(&prefix);
         self.prefixes.remove(&prefix);
         if let Some(count) = self.lengths.get_mut(&prefix.len()) {
@@ -117,6 +120,7 @@ impl WatchIndex {
         if cleared.is_empty() {
             return;
         }
+
         let Self { cells, by_prefix, prefixes, lengths, touched, .. } = self;
         let start = &cleared.start[..];
         let above =
@@ -174,6 +178,7 @@ pub(super) fn common_prefix(range: &KeyRange) -> Bytes {
         return start.slice(..run);
     };
     let mut length = start.iter().zip(end.iter()).take_while(|(a, b)| a == b).count();
+
     // An end that is the successor of a prefix (`ab`..`ac`) excludes exactly the keys without that prefix; ff has no
     // successor of its own, so it belongs to the prefix too (`a ff`..`b`).
     let successor = end.len() == length + 1

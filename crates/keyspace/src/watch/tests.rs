@@ -49,6 +49,7 @@ fn a_change_wakes_every_range_it_lies_in_and_no_other() {
         KeyRange::new("abc", "abc\0"),
     ]
     .map(|range| registry.watch(range));
+
     let mut missed = [KeyRange::prefix("abcd"), KeyRange::new("abd", "ac"), KeyRange::prefix("b")]
         .map(|range| registry.watch(range));
     registry.notify([(3, &key(b"abc"))], []);
@@ -149,6 +150,7 @@ fn a_cleared_range_wakes_exactly_the_overlapping_watches() {
         KeyRange::new("bz", "a"),
         KeyRange { start: key(b"abd"), end: None },
     ];
+
     for clear in &clears {
         let registry = Registry::default();
         let mut watches = ranges.clone().map(|range| registry.watch(range));
@@ -172,10 +174,12 @@ fn a_reader_that_never_reads_costs_nothing() {
         registry.notify(keys.iter().map(|key| (revision, key)), cleared);
     };
     (1..100).for_each(publish);
+
     let room = registry.index().room();
     (100..20_000).for_each(publish);
     assert_eq!(registry.index().room(), room, "nothing grows with what is not read");
     assert!(room[3] <= 2 * registry.index().room()[0], "what a call notes goes by what is watched");
+
     for watch in &mut watches {
         assert_eq!(watch.changed().now_or_never(), Some(19_999), "all of it is one wake-up");
         assert_eq!(watch.changed().now_or_never(), None);

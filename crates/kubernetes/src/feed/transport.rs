@@ -92,6 +92,7 @@ impl Client {
         if trusted.is_empty() {
             return Err(FeedError::NoRoot);
         }
+
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
@@ -113,6 +114,7 @@ impl Client {
             let world = &*self.world;
             let (mut upstream, body) = Channel::<Bytes>::new(1);
             upstream.send_data(first).await.map_err(|_| FeedError::Ended)?;
+
             let request = Request::post(path)
                 .header(HOST, &*self.name.to_str())
                 .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
@@ -123,6 +125,7 @@ impl Client {
             let socket =
                 within(world, Deadline::after(world, CONNECT_WITHIN), connecting).await??;
             socket.set_nodelay(true)?;
+
             let sending = Box::pin(self.send(socket, request));
             let lines = within(world, Deadline::after(world, RESPONSE_WITHIN), sending).await??;
             Ok((upstream, lines))
@@ -141,6 +144,7 @@ impl Client {
         let guard = closed.clone().drop_guard();
         let driving = async move { drop(closed.run_until_cancelled(connection).await) };
         drop(self.world.spawn("connection to the controller", Box::pin(driving)));
+
         let response = sender.send_request(request).await?;
         let status = response.status();
         if status != StatusCode::OK {
@@ -194,6 +198,7 @@ impl Lines {
                     within(world, Deadline::after(world, SILENCE_MAX), self.body.frame()).await?;
                 self.unread = frame.ok_or(FeedError::Ended)??.into_data().unwrap_or_default();
             }
+
             let end = self.unread.iter().position(|byte| *byte == b'\n');
             let length = end.map_or(self.unread.len(), |end| end + 1);
             if line.len() + length > bytes_max {

@@ -55,6 +55,7 @@ impl Search {
                 "no other node is known to join through; give --join with a new token",
             ));
         }
+
         let mut reported = String::new();
         loop {
             let mut responses = ask(client, &self.configured, world).await;
@@ -67,6 +68,7 @@ impl Search {
             if let Some(status) = admitting(&responses) {
                 return Ok(Some(status.clone()));
             }
+
             let reasons = responses.iter().map(describe).collect::<Vec<_>>().join("; ");
             if until.expired(world.mono()) {
                 return Err(io::Error::other(reasons));
@@ -159,6 +161,7 @@ pub(super) async fn wait_for_data(
         }
         Ok(())
     };
+
     let replaced = async {
         loop {
             world.sleep(STATUS_TIMEOUT).await;

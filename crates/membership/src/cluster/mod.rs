@@ -117,6 +117,7 @@ async fn start(
         let greeting = greetings::keep_greeting(greeter, file.others(), members, Arc::clone(world));
         port.spawn("greetings", greeting);
     }
+
     let client = file.client(Arc::clone(world))?;
     let others = Box::new(StoreHosts::cluster(Vec::new(), &file.credentials(), Arc::clone(world))?);
     let has_list = !settings.join.is_empty() && !settings.has_token;
@@ -131,10 +132,12 @@ async fn start(
         }
         enter(cluster, folder, &mut file, &mut replica, &**world)?;
     }
+
     let id = replica.id;
     let node = start_engine(replica, &file, client.clone(), world).await?;
     node.want_voters(settings.voters.unwrap_or_default());
     drop(port.node.set(Arc::clone(&node)));
+
     let revocations = Revocations::new(store_of(&node, world));
     let prepared = async {
         file.cluster = Some(node.node_status().cluster);
@@ -154,6 +157,7 @@ async fn start(
         }
         revocations.refresh().await.map(|()| saved).map_err(io::Error::other)
     };
+
     let saved = match prepared.await {
         Ok(saved) => saved,
         Err(error) => {
@@ -167,6 +171,7 @@ async fn start(
         id,
         folder: folder.to_owned(),
     };
+
     let engine = govern(as_engine(&node, closes_port), Some(Box::new(files)), world);
     let store = StoreServer::new(
         folder,
@@ -177,6 +182,7 @@ async fn start(
         port.stop.clone(),
     );
     port.spawn("revoked hosts", Arc::clone(&revocations).follow());
+
     let server = Arc::downgrade(&store);
     drop(port.store.set((store, revocations)));
     port.spawn(

@@ -67,6 +67,7 @@ impl ClusterPort {
         let (_, mut config) = file.credentials().for_nodes()?;
         config.alpn_protocols.push(b"h2".to_vec());
         config.alpn_protocols.push(greetings::PROTOCOL.to_vec());
+
         let port = Arc::new(Self {
             node: OnceLock::new(),
             store: OnceLock::new(),
@@ -129,10 +130,12 @@ impl ClusterPort {
         if is_enrolment && let Some(admission) = self.admission.get() {
             return Box::pin(admission.serve(hello, permit)).await;
         }
+
         let stream = within(&*self.world, until, hello.into_stream(Arc::clone(&self.tls)))
             .await
             .map_err(io::Error::other)??;
         drop(permit);
+
         let (_, session) = stream.get_ref();
         let chain = session.peer_certificates().unwrap_or_default();
         let is_greeting = session.alpn_protocol() == Some(greetings::PROTOCOL);
@@ -147,6 +150,7 @@ impl ClusterPort {
             }
             return tls::serve(stream, |request| self.handle_raft(request)).await;
         }
+
         let (store, revocations) = self.store.get().cloned().ok_or(io::ErrorKind::NotConnected)?;
         if let Err(refused) = revocations.check(chain) {
             let until = Deadline::after(&*self.world, REFUSAL_CONNECTION_MAX);
@@ -155,6 +159,7 @@ impl ClusterPort {
             drop(within(&*self.world, until, refusing).await);
             return Err(io::Error::other(refused));
         }
+
         let refused = revocations.refused(chain, None);
         let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
         tokio::select! {
@@ -205,6 +210,7 @@ async fn bind(address: &str, listen: Option<IpAddr>) -> io::Result<TcpListener> 
             bound => return bound,
         }
     }
+
     match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
         Ok(listener) => Ok(listener),
         Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
@@ -232,6 +238,7 @@ mod tests {
             nodes: Vec::new(),
             election_timeout_ms: None,
         };
+
         let _port = ClusterPort::open(&file, None, false, Arc::clone(&world) as _).await.unwrap();
         let key = tls::HostKey::issue(&secret, "south", Wall(world.wall().0 + 60_000)).unwrap();
         for (credentials, is_node) in

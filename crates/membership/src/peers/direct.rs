@@ -135,6 +135,7 @@ impl DirectCalls {
                 tracing::warn!(%error, "--direct-port cannot be opened; calls to this runtime are relayed");
             }));
         }
+
         own.node = store.node.clone();
         if let Some(Ok(port)) = self.port {
             own.direct_address = match &self.settings.address {
@@ -192,6 +193,7 @@ impl DirectCalls {
             }
             revocations.refused(chain, workload.as_ref()).map(|refused| refused.to_string()).boxed()
         });
+
         let (host, port) = host_and_port(address);
         let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
         let refused_sockets = Arc::clone(&self.refused_sockets);

@@ -40,6 +40,7 @@ pub(super) async fn send(
         }
         _ => ForwardError::NotSent(error),
     })?);
+
     let exchange = async {
         frames.send(Bytes::from(request.encode_to_vec())).await?;
         let response = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;

@@ -106,6 +106,7 @@ impl Heartbeats {
         let mut statuses = membership.nodes(self.world.mono());
         let incarnation = membership.incarnation();
         drop(membership);
+
         let instance = self.own.clone();
         let mut nodes =
             vec![RegisteredNode { instance, incarnation, apps, status: None, own: true }];
@@ -148,6 +149,7 @@ impl Heartbeats {
         let statuses = membership.nodes(self.world.mono());
         let has_peers = !membership.is_alone();
         drop(membership);
+
         let mut suspicions = self.suspicions.lock();
         suspicions.retain(|process, _| statuses.iter().any(|status| status.id == *process));
         for status in statuses {
@@ -171,6 +173,7 @@ impl Heartbeats {
                 "no socket for heartbeats: other runtimes will consider this process silent"
             );
         };
+
         let mut bytes = [0; HEARTBEAT_BYTES_MAX + 1];
         let mut timer: Option<BoxFuture<'static, ()>> = None;
         loop {
@@ -230,6 +233,7 @@ impl Heartbeats {
             }
         }
         changes.iter().for_each(|change| self.apply_change(change));
+
         // A node without a majority still reaches the others. It must look silent, so that its work passes on.
         if self.routes.remote().is_some() && self.store.get().is_some_and(Space::is_unavailable) {
             return;

@@ -110,6 +110,7 @@ impl Members {
         let watch_neighbours =
             || Placement::watch_neighbours(placement.clone(), |_| Registry::range());
         let mut neighbours_changed = watch_neighbours();
+
         // Catch up on changes between the first reconciliation and the start of the watch.
         let mut result = self.reconcile().await;
         loop {
@@ -119,6 +120,7 @@ impl Members {
                     Err(_) => backoff.wait(&*self.parts.process.world).await,
                 }
             };
+
             tokio::select! {
                 () = stop.cancelled() => return,
                 _ = watch.changed() => {}
@@ -181,6 +183,7 @@ impl Members {
         if let Some(store) = self.parts.routes.remote() {
             self.direct.describe(&mut self.own_instance, &self.parts.process, store).await;
         }
+
         let apps = local.listings();
         drop(local);
         let announced = self.registry.announce(&self.own_instance, &apps).await;
@@ -199,11 +202,13 @@ impl Members {
             }
             Ok(()) => {}
         }
+
         let mut processes = self.registry.processes().await?;
         processes.retain(|process| self.parts.range.may_have(&process.instance.id));
         let neighbours = self.parts.range.placement.borrow().neighbours.clone();
         let neighbours_read = self.neighbours.refresh(&neighbours).await;
         self.parts.routes.reach_cluster();
+
         let own_rows =
             processes.extract_if(.., |process| process.instance.id == self.own_instance.id);
         let incarnation = own_rows.map(|process| process.incarnation).max().unwrap_or_default();
@@ -215,11 +220,13 @@ impl Members {
             self.parts.heartbeats.follow(incarnation, &processes);
             self.publish(processes.clone());
         }
+
         if self.probe_all {
             refused_sockets.extend(processes.iter().map(|process| process.instance.id.clone()));
             refused_sockets.extend(self.parts.routes.local.all());
             refused_sockets.remove(&self.own_instance.id);
         }
+
         // Probe concurrently: each probe may wait for an unreachable host.
         let liveness = &self.parts.liveness;
         let probes = stream::iter(refused_sockets)
@@ -232,6 +239,7 @@ impl Members {
         if let Some(local) = self.parts.process.apps.upgrade() {
             local.on_peers_changed();
         }
+
         self.remove_gone(gone).await?;
         self.probe_all = false;
         announced.and(neighbours_read)
@@ -248,6 +256,7 @@ impl Members {
                 tracing::info!(pid, "a runtime that shared the data folder is gone");
             }
         }
+
         for process in &gone {
             // One of another host may have attached since it was probed.
             if self.parts.routes.local.probe(process).await != Probe::Open {
@@ -276,6 +285,7 @@ impl Members {
                 store.forget(id);
             }
         }
+
         self.published.clone_from(&processes);
         processes.extend(neighbours);
         if let Some(store) = self.parts.routes.remote() {
@@ -287,6 +297,7 @@ impl Members {
             }
             self.direct.follow(&processes, store);
         }
+
         let mut channels = HashMap::new();
         let mut apps = Vec::new();
         let mut runtimes = HashMap::new();
@@ -310,6 +321,7 @@ impl Members {
             {
                 runtimes.insert(instance.id.clone(), channel);
             }
+
             for App { id, namespace, protocol, profile, .. } in hosted {
                 let channel = protocol.as_ref().and_then(|protocol| {
                     let channel = channel_to(namespace, id, protocol)?;
@@ -328,6 +340,7 @@ impl Members {
                 });
             }
         }
+
         self.channels = channels;
         self.parts.process.directory.set_peer_instances(apps);
         self.parts.process.directory.set_runtimes(runtimes);

@@ -307,6 +307,7 @@ impl PeerProcesses {
                     stop.run_until_cancelled(store.report_refusals(&directory)).await;
                 });
             }
+
             let server = Arc::new(SocketServer {
                 process: process.clone(),
                 routes: Arc::clone(&self.routes),
@@ -317,6 +318,7 @@ impl PeerProcesses {
             });
             let first = self.serve(&server, open);
             self.spawn("peer sockets", Arc::clone(self).keep_open(server, first));
+
             let mut members = self.members(process, space, engine);
             let deadline = Deadline::after(&*self.world, ANNOUNCE_TIMEOUT);
             if within(&*self.world, deadline, members.reconcile()).await.is_err() {
@@ -338,6 +340,7 @@ impl PeerProcesses {
             self.serving.clone(),
             Arc::clone(&self.world),
         );
+
         let parts = members::Parts {
             process,
             range: self.range.clone(),
@@ -376,6 +379,7 @@ impl PeerProcesses {
             if !server.process.has_apps() {
                 return;
             }
+
             match self.routes.local.open() {
                 Ok(sockets) => {
                     tracing::info!("a socket in the data folder was removed, and put back");

@@ -92,6 +92,7 @@ impl Resumable {
         };
         let confirmed = promptly(world, greeting).await?;
         self.progress.send_modify(|progress| progress.confirmed = confirmed);
+
         // What a user wrote before it gave up on a broken stream is outdated: its events have gone to others.
         if self.incoming.heard_at.is_some() && self.incoming.user.write(&[]).await.is_err() {
             to.write_all(&[&received.to_be_bytes()[..], &END.to_be_bytes()].concat()).await?;
@@ -117,6 +118,7 @@ impl Incoming {
                 // The user is gone, which the sending half tells the other end.
                 return std::future::pending().await;
             }
+
             let record = async {
                 let confirmed = from.read_u64().await?;
                 let length = from.read_u32().await?;
@@ -162,6 +164,7 @@ impl Outgoing {
             if sent < self.unconfirmed.len() {
                 continue;
             }
+
             let is_full = sent >= UNCONFIRMED_BYTES_MAX;
             let is_due = |latest: &Progress| {
                 latest.received - received >= CONFIRM_BYTES
@@ -248,6 +251,7 @@ mod tests {
             other.read_to_end(&mut rest).await.unwrap();
             assert_eq!(rest, b"last");
         };
+
         let network = async {
             for connection in 0.. {
                 let (near, left) = duplex(5_000);
@@ -264,6 +268,7 @@ mod tests {
                     }
                     world.sleep(Duration::from_secs(connection % 2 * 10)).await;
                 };
+
                 let ends =
                     tokio::join!(north.carry(near, &*world), south.carry(far, &*world), relay);
                 if let (Ok(()), Ok(()), ()) = ends {

@@ -167,6 +167,7 @@ impl Subscriptions {
         if let Some(handover) = handover {
             return handover.send(connection).await.map_err(io::Error::other);
         }
+
         if is_new {
             let (end, stream) = Resumable::new();
             let (give, take) = mpsc::channel(1);
@@ -219,6 +220,7 @@ impl Subscriptions {
                 }
             }
         };
+
         tokio::select! {
             biased;
             next = Box::pin(next) => next,

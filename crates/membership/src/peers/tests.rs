@@ -63,6 +63,7 @@ impl Folder {
                 close: Box::new(|| Box::pin(async {})),
             })
         };
+
         let engine = Shared::open(path.path(), Arc::clone(&world), open).await.unwrap();
         let space = Space::new(engine.clone(), Arc::clone(&world));
         Self { path, engine, space, world }

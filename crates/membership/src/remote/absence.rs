@@ -63,6 +63,7 @@ impl LastAttempt {
         {
             return;
         }
+
         let before = self.0.send_replace(absence.clone());
         match absence {
             Some(Absence::Unreachable(why)) => tracing::debug!(why, "the store does not answer"),

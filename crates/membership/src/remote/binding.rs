@@ -53,6 +53,7 @@ fn a_bound_host_reaches_other_namespaces_only_as_a_guest() {
             what.strip_suffix("processes").map(|way| format!("{way}guests/{other}/trial"));
         assert_eq!(post(format!("{what}/{other}")), as_guest, "{what}");
     }
+
     for path in [
         format!("guests/{other}/live"),
         format!("processes/{other}/live"),

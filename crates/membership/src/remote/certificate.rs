@@ -49,6 +49,7 @@ pub(super) async fn obtain(
     let Some(token) = host.token.as_deref() else {
         return stored().ok_or(ObtainError::NoToken);
     };
+
     let hash_file = host.folder.join(TRIED_TOKEN);
     let hash = fingerprint(token.trim().as_bytes());
     let workload = stored();
@@ -57,6 +58,7 @@ pub(super) async fn obtain(
     {
         return Ok(Arc::clone(workload));
     }
+
     // The stored certificate may be revoked, which only the store can tell; but it saves waiting for the store.
     let timeout = if workload.is_some() { Duration::ZERO } else { JOIN_TIMEOUT };
     let joined = join(host, token, timeout, world).await;
@@ -67,6 +69,7 @@ pub(super) async fn obtain(
         // Without the file the token is tried again, and refused as used.
         drop(fs::write(hash_file, hash));
     }
+
     match joined {
         Ok(new) => Workload::new(new, Arc::clone(world)).map_err(ObtainError::Invalid),
         Err(error) => {
@@ -138,6 +141,7 @@ async fn keep_renewed(host: StoreHost, workload: Arc<Workload>, world: Arc<dyn W
             }
             Err(error) => tracing::warn!(%error, "the certificate for the store was not renewed"),
         }
+
         let now = world.wall();
         world
             .sleep(renewal_delay(workload.renew_at().since(now), workload.expires().since(now)))

@@ -55,6 +55,7 @@ impl<'a> Choice<'a> {
         } else {
             None
         };
+
         let descriptions =
             self.answers.iter().map(|(host, nodes)| format!("{host} in {:016x}", nodes.cluster));
         let listing = descriptions.collect::<Vec<_>>().join(", ");
@@ -72,6 +73,7 @@ impl<'a> Choice<'a> {
                 ),
             ));
         };
+
         if !is_unanimous {
             tracing::warn!(
                 "the addresses in --store lead to different clusters ({listing}); {chosen:016x} is used"

@@ -170,6 +170,7 @@ impl RemoteStore {
             (StoreHosts::one(addresses, Arc::clone(&direct.client), Arc::clone(&world)), direct)
         };
         hosts.folder = Some(host.folder.clone());
+
         let store = Self::new(
             hosts,
             direct,
@@ -183,6 +184,7 @@ impl RemoteStore {
         if let Some(pod) = pod {
             store.keep_renewed(Arc::clone(pod));
         }
+
         let attached = store.attach_at_start(host, own_sockets).await?;
         let engine = SocketPath::of_folder(folder).listen()?;
         let stop = &store.stop;
@@ -196,6 +198,7 @@ impl RemoteStore {
             stop,
             token::warn_of_expiry(credential, Arc::clone(&store.world)),
         );
+
         let following = Arc::clone(&store);
         store.spawn("moves of nodes", stop, async move {
             moves::follow(&following.hosts, &*following.world).await
@@ -235,6 +238,7 @@ impl RemoteStore {
             let waited = self.world.mono().since(begun);
             let is_denied =
                 [io::ErrorKind::PermissionDenied, OTHER_CLUSTER].contains(&error.kind());
+
             // This host's clock may be wrong, so it judges the token only after the nodes have had their say.
             if let Some(credential) = &self.credential
                 && (is_denied || waited >= START_DELAY)
@@ -249,6 +253,7 @@ impl RemoteStore {
                 );
                 return Ok(None);
             }
+
             let absence = Absence::of(&error);
             if waited >= CONNECT_TIMEOUT {
                 return Err(io::Error::other(absence.to_string()));
@@ -305,6 +310,7 @@ impl RemoteStore {
             detached: self.stop.child_token(),
             engine_closed: self.stop.child_token(),
         });
+
         for _ in 0..ACCEPTING {
             let accepting =
                 Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own_sockets));
@@ -332,6 +338,7 @@ impl RemoteStore {
                 tracing::debug!(%error, "a heartbeat of another host could not be forwarded");
             }
         };
+
         let timeout = if self.hosts.has_several() {
             streams::FAILOVER_TIMEOUT
         } else {
@@ -408,6 +415,7 @@ impl RemoteStore {
                     continue;
                 }
             };
+
             let store = Arc::clone(&self);
             let process = process.clone();
             self.spawn("connection to another host", &self.stop, async move {
@@ -440,6 +448,7 @@ impl RemoteStore {
             }
             return streams::write(response.into_body(), into, Ok).await;
         }
+
         let out = streams::body_of(out);
         let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
         let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
@@ -478,6 +487,7 @@ impl RemoteStore {
                     continue;
                 }
             };
+
             let socket = own_sockets.http_of(own_sockets.own());
             let world = Arc::clone(&self.world);
             self.spawn("connection from another host", &self.stop, async move {
@@ -485,6 +495,7 @@ impl RemoteStore {
                     let (out, into) =
                         streams::split_if_same_user(UnixStream::connect(socket?).await?)?;
                     drop(give.send(out));
+
                     let mut from = accepted.into_body();
                     let written = streams::write(&mut from, into, Ok).await;
                     if written
@@ -509,6 +520,7 @@ impl RemoteStore {
         if processes.contains_key(process) || self.stop.is_cancelled() {
             return Ok(());
         }
+
         let Open { http, heartbeats } =
             PeerSockets::new(&self.folder, process.to_owned()).open()?;
         let end = self.stop.child_token();

@@ -136,6 +136,7 @@ impl StoreHosts {
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() = Uri::try_from(format!("{BASE}{path}")).map_err(io::Error::other)?;
+
         let channel = self.channel_to(host);
         let response = channel.send_with(request, timeouts).await.map_err(|error| match error {
             // A connection that is merely reset during the handshake says nothing about trust.
@@ -167,6 +168,7 @@ impl StoreHosts {
         {
             return Arc::clone(channel);
         }
+
         let (host, port) = match location {
             Some(location) => (location.ip().to_string(), location.port()),
             None => host_and_port(address),
@@ -229,6 +231,7 @@ impl StoreHosts {
                 Err(error) => errors.push(error),
             }
         }
+
         let (host, nodes) = choice.finish()?.ok_or_else(|| joined(errors))?;
         let mut cache = self.cache.lock();
         // Another task may have chosen meanwhile.
@@ -267,6 +270,7 @@ impl StoreHosts {
                 break;
             }
         }
+
         let (host, nodes) = best.ok_or_else(|| joined(errors))?;
         let mut cache = self.cache.lock();
         self.note_locations(&nodes);

@@ -93,12 +93,14 @@ impl Locator {
                     answer
                 }
             };
+
             match response {
                 Ok(_) => return Ok(Route { host, prefix: String::new() }),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => reachable.push(host),
                 Err(error) => silent.push((host, error)),
             }
         }
+
         for (host, error) in silent {
             if !self.hosts.is_cluster || !self.is_down(&host, &reachable).await {
                 return Err(error);
@@ -119,6 +121,7 @@ impl Locator {
                 });
             }
         }
+
         loop {
             if let Ok(route) = tries.next().await? {
                 return Some(route);

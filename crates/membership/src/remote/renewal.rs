@@ -32,6 +32,7 @@ pub(super) async fn keep_renewed(
         let delay_ms = DELAY_MIN_MS + world.random() % SPREAD_MS;
         world.sleep(Duration::from_millis(delay_ms)).await;
         attempts.mark_unchanged();
+
         let mut backoff = BACKOFF;
         while pod.renew(attached_to().as_slice()).await.is_err()
             && let Err(why) = pod.renew(&hosts.addresses()).await

@@ -177,9 +177,11 @@ impl StoreServer {
             ("guests", _) => return self.guest(process, request).await.unwrap_or_else(failed),
             _ => {}
         }
+
         if operation != "engine" && !is_process(process) {
             return status(StatusCode::NOT_FOUND);
         }
+
         let is_read = request.method() == Method::GET;
         let body = body::streamed(request.into_body());
         let result = match operation {
@@ -307,6 +309,7 @@ impl StoreServer {
         if attached.len() >= ATTACHED_MAX && !attached.contains_key(process) {
             return Ok(status(StatusCode::SERVICE_UNAVAILABLE));
         }
+
         let Open { http, heartbeats } = sockets.open()?;
         let detached = self.stop.child_token();
         let new = Attached { listener: Arc::new(http), detached: detached.clone() };
@@ -317,6 +320,7 @@ impl StoreServer {
         self.is_cut_off.send_replace(false);
         drop(attached);
         tracing::info!(process, "a runtime of another host uses the data folder");
+
         let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
         let server = Arc::clone(&self);
         let process = process.to_owned();
@@ -328,6 +332,7 @@ impl StoreServer {
                     drop(server.forward_heartbeat(other, heartbeat));
                 }
             };
+
             // A process that probed just before this attachment deletes its sockets as those of a dead process. Ending the
             // attachment makes the remote process attach again, which reopens them.
             let deleted = async {

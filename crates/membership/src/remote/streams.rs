@@ -110,6 +110,7 @@ impl Records {
                 break;
             }
             self.0.advance(HEAD_BYTES);
+
             let heartbeat = self.0.split_to(length).freeze();
             if !heartbeat.is_empty() {
                 complete.push((process, heartbeat));

@@ -98,6 +98,7 @@ fn table() {
         GET /                          Unmatched - -
         GET /v2.0/state/s/k            Unmatched - -",
     );
+
     let bulk = BLOCKS.routes().find(&Method::POST, "/v1.0-alpha1/publish/bulk/p/t").unwrap();
     assert_eq!(bulk.version, "v1alpha1");
     assert_eq!(bulk.template, "/v1.0/publish/bulk/{pubsub}/{topic}");
@@ -193,6 +194,7 @@ fn the_openapi_document_has_unique_names_and_no_dangling_reference() {
     assert_eq!(after("\"$ref\":\"#").find(|pointer| document.pointer(pointer).is_none()), None);
     let mut seen = BTreeSet::new();
     assert_eq!(after("\"operationId\":\"").find(|id| !seen.insert(*id)), None);
+
     // OpenAPI forbids two paths that differ only in the names of their placeholders.
     let mut shapes = BTreeSet::new();
     for path in document["paths"].as_object().unwrap().keys() {

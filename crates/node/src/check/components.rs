@@ -46,6 +46,7 @@ pub(super) fn findings<'a>(
             }
             secrets.get(app, store, name, key).map_err(|why| why.to_string())
         };
+
         let env = |name: &str| {
             app.environment.get(name).or_else(|| environment.get(name)).map(str::to_owned)
         };
@@ -78,6 +79,7 @@ pub(super) fn findings<'a>(
             _ => {}
         }
     }
+
     for app in &group.apps {
         issues.extend(pipeline_findings(group, files, app, context));
     }
@@ -167,6 +169,7 @@ fn setting_findings(component: &Component, mut values: BTreeMap<String, String>)
     let mut issues =
         metadata::keys(&component.type_name, &component.version, served).check(&settings);
     values.retain(|_, value| value != NOT_KNOWN);
+
     let settings = Settings::new(component, &values);
     issues.extend(settings.topic_scopes().err());
     if let Some(factory) = BLOCKS.factory(&component.type_name) {
@@ -191,6 +194,7 @@ fn pipeline_findings<'a>(
         if handlers.is_empty() || app.id.is_empty() {
             continue;
         }
+
         let components = group.loaded.components(&app.id, &app.namespace);
         for handler in handlers {
             let built = pipelines::component_of(handler, place, &components, app, configuration)

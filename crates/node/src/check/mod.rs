@@ -89,6 +89,7 @@ pub fn check_with(
     if !files.has_errors() {
         findings.extend(files.system().findings());
     }
+
     let mut notices = BTreeSet::new();
     for group in &files.groups {
         let of_routes = route_findings(group, context);
@@ -97,6 +98,7 @@ pub fn check_with(
     }
     system::sort(&mut findings);
     strictness.apply(&mut findings);
+
     // Even a strict start only prints these, so they stay warnings.
     findings.extend(notices.into_iter().map(gateway_warning));
     let mut in_force: Vec<_> =
@@ -171,12 +173,14 @@ impl<'a> Files<'a> {
             };
             configurations.entry(app.configuration.as_slice()).or_insert_with(load);
         }
+
         let mut groups: Vec<_> = by_paths
             .into_iter()
             .map(|(paths, apps)| Group::new(apps, cache.read(paths), environment))
             .collect();
         let is_sidecar = subject.extent == Extent::Partial
             && subject.apps.iter().any(|app| !app.id.is_empty() && app.gateway.is_none());
+
         // A sidecar cannot know whether a subfolder is that of another app. If it is strict, only scopes can tell it so.
         if !is_sidecar || strictness == Strictness::Strict {
             let read: BTreeSet<_> = subject.apps.iter().flat_map(|app| &app.resources).collect();
@@ -237,6 +241,7 @@ impl<'a> Files<'a> {
                 is_gateway: app.gateway.is_some(),
                 configuration: self.configuration_of(app),
             });
+
             let secrets = local_secrets.iter().filter_map(|(name, store)| {
                 Some((name.clone(), store.as_ref().ok()?.keys().cloned().collect()))
             });
@@ -252,6 +257,7 @@ impl<'a> Files<'a> {
                 secrets: secrets.collect(),
             });
         }
+
         System {
             groups,
             other_apps: &self.subject.other_apps,
@@ -295,12 +301,14 @@ impl<'a> Group<'a> {
             unread: Vec::new(),
             local_secrets: BTreeMap::new(),
         };
+
         for resource in &loaded.resources {
             let Body::Component(store) = &resource.body else { continue };
             if store.block() != "secretstores" {
                 continue;
             }
             let Some(app) = group.user_of(resource) else { continue };
+
             let env = |name: &str| environment.get(name).map(str::to_owned);
             let (values, _) =
                 outrigger_resources::resolve(store, &|_, _, _| Ok(String::new()), &env);
@@ -366,6 +374,7 @@ fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> RouteFindin
             .filter(|resource| matches!(resource.body, Body::Gateway(_)));
         ids.extend(documents.flat_map(|resource| &resource.head().scopes).map(String::as_str));
     }
+
     let unused_address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let namespace = &group.apps[0].namespace;
     let mut findings = RouteFindings::default();
@@ -375,6 +384,7 @@ fn route_findings(group: &Group<'_>, context: &MiddlewareContext) -> RouteFindin
         findings.issues.extend(issues);
         findings.notices.extend(table.notices);
     }
+
     if group.gateway().is_none() {
         // The ids were guesses, and a system needs no gateway.
         findings.notices.retain(|notice| notice != NO_ROUTES);

@@ -39,6 +39,7 @@ impl Node {
         if self.feed().is_some() {
             return Ok(());
         }
+
         let CheckedFiles { findings, has_invalid_files } = self.check_files();
         // The start fails for those files, with a better message than that a name in them is missing.
         if has_invalid_files {
@@ -68,6 +69,7 @@ impl Node {
             // As for `outrigger check`, an app that the run file lacks is a mistake.
             subject.extent = Extent::Whole;
         }
+
         let files = Files::read(&subject, strictness, &self.environment, &self.resources);
         let mut findings = files.system().findings();
         if strictness == Strictness::Strict {
@@ -108,6 +110,7 @@ impl Node {
             .flat_map(|of_app| &of_app.resources)
             .map(|resource| (&resource.origin, &resource.body))
             .collect();
+
         // A subscription that does not work is a problem of its own kind.
         let is_of_subscription = |Issue { origin, .. }: &Issue| matches!(documents.range::<&Origin, _>(..=origin).next_back(), Some((start, Body::Subscription(_))) if start.file == origin.file);
         let warnings = watched

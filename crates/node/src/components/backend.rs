@@ -128,6 +128,7 @@ pub(super) fn decide(
         let message = format!("{name} ({kind}) is served by the pluggable component at {socket}");
         return Ok((Backend::External, Some(message)));
     }
+
     let (backend, notice) = decide_in_complete_build(component, mode, lookups)?;
     match build_features::missing_for(&component.type_name) {
         Some(feature) if backend == Backend::External => {
@@ -256,12 +257,14 @@ fn decide_external(
             "it comes from the home folder, and there is no connector for that system yet",
         );
     }
+
     if let Some(Err(why)) = lookups.plugged {
         let instead =
             "start that program; if it is no longer in use, it must leave no socket behind"
                 .to_owned();
         return Err(Unserved { why: why.clone(), instead: Some(instead) });
     }
+
     let why = format!("{why}this build has no connector for that system yet");
     let instead = format!(
         "to keep its data in the embedded store, write `type: {}.outrigger`, or start with --components=embedded",

@@ -49,6 +49,7 @@ pub(super) async fn choose_once(
         tx.put(&IS_EXTERNAL, &key, &is_external, None);
         Ok(is_external)
     });
+
     let outcome = choosing.await;
     if matches!(outcome, Err(TransactError::Commit(CommitError::Full(_)))) {
         // The runtime must start without a record, so that data can be deleted.
@@ -72,6 +73,7 @@ pub(super) async fn choose_external(
         if !may_move && needs_move(recorded, space, component).await? {
             return Ok::<_, RecordError>(Choice::Embedded);
         }
+
         if recorded != Some(true) {
             // A move is a way out of a full store.
             tx.making_room();

@@ -31,6 +31,7 @@ impl Builder<'_> {
             let header = HeaderName::try_from(&header).map_err(|error| wrong(&error))?;
             headers.push((header, HeaderValue::try_from(&value).map_err(|error| wrong(&error))?));
         }
+
         let base = Base::parse(&endpoint.base_url).map_err(|error| wrong(&error))?;
         let tls = match &endpoint.client_tls {
             None => None,
@@ -45,6 +46,7 @@ impl Builder<'_> {
                 Some(tls.map_err(|error| wrong(&error))?)
             }
         };
+
         let places = FixedList::parse(&endpoint.addresses.join("\n"));
         let places = places.map_err(|error| wrong(&error))?;
         let outbound = self.node.invoker.outbound();
@@ -54,12 +56,14 @@ impl Builder<'_> {
             age_max: limits.max_age,
             idle_for: limits.idle_for,
         });
+
         let service = service(&endpoint.records, &base).map_err(|reason| wrong(&reason))?;
         let location = match &service {
             Some(name) => ServiceLocation::Records(name),
             None if places.endpoints().is_empty() => ServiceLocation::Url,
             None => ServiceLocation::Endpoints(places.endpoints()),
         };
+
         // An endpoint with its own limits or addresses gets its own connection pool.
         let own = limits.is_some() || !matches!(location, ServiceLocation::Url);
         let limits = limits.unwrap_or_default();
@@ -68,6 +72,7 @@ impl Builder<'_> {
         let built = HttpEndpoint { name: name.clone(), base, headers, tls, own };
         let has_credentials =
             !built.headers.is_empty() || built.tls.is_some() || endpoint.base_url.contains('@');
+
         // Then it is only a name for a URL, which every app could call anyway.
         if !has_credentials && endpoint.head.scopes.is_empty() {
             self.endpoints.push((endpoint.head.clone(), built.clone()));

@@ -33,6 +33,7 @@ pub(super) fn check(
         if link.is_none() {
             check_direct_exchange(component, built, app)?;
         }
+
         // A user's own program also has one group, but may give each reader every event.
         let has_one_group = link.is_some_and(|link| {
             link.only_group().is_some()
@@ -45,6 +46,7 @@ pub(super) fn check(
         if !pubsub.broker.is_external() {
             continue;
         }
+
         let mut reserved = BTreeMap::new();
         for (topic, readers) in readers_by_topic(built, pubsub, app) {
             let has_app = readers.contains(APP);
@@ -58,6 +60,7 @@ pub(super) fn check(
                     "give each reader its own topic, or use a type that has consumer groups",
                 ));
             }
+
             if count > 1 {
                 let message = format!(
                     "with its {FIXED_GROUP}, {readers} would each get only a part of the events of {topic}"
@@ -70,6 +73,7 @@ pub(super) fn check(
                 reserved.insert(topic, readers);
             }
         }
+
         let expects_app = app.channel.as_ref().is_some_and(|channel| channel.port.is_some());
         let reserved = ReservedTopics::new(reserved, expects_app);
         let is_strict = has_one_group || strictness == Strictness::Strict;
@@ -91,6 +95,7 @@ fn check_direct_exchange(
     if !is_direct || !pubsub.broker.is_external() {
         return Ok(());
     }
+
     for (topic, readers) in readers_by_topic(built, pubsub, app) {
         if let Some(reader) = readers.iter().find(|reader| *reader != APP) {
             let message = format!(
@@ -121,12 +126,14 @@ fn readers_by_topic(
             readers.entry(topic.to_owned()).or_default().insert(reader);
         }
     };
+
     // A runtime without an app opens no declared subscription.
     if app.channel.is_some() {
         for subscription in &built.subscriptions {
             add(&subscription.pubsub_name, &subscription.topic, APP.to_owned());
         }
     }
+
     for document in &built.workflows {
         for (number, (_, trigger)) in (1_usize..).zip(&document.triggers) {
             if let Trigger::Topic { topic, .. } = trigger {

@@ -63,6 +63,7 @@ pub(crate) fn compile_routes(
     if !mistakes.is_empty() {
         return (Table::default(), mistakes);
     }
+
     let mut table = match Table::compile(&own, listen, context, previous) {
         Ok(table) => table,
         Err(failure) => {
@@ -75,6 +76,7 @@ pub(crate) fn compile_routes(
     if !own.iter().any(|resource| resource.is_route()) {
         table.notices.push(NO_ROUTES.to_owned());
     }
+
     let mut issues = table.lost_guards(&own, &others);
     issues.extend(of_other_namespaces(&own, &others, id, namespace));
     (table, issues)
@@ -123,6 +125,7 @@ impl Builder<'_> {
             &context,
             previous.map(|routes| routes.table()),
         );
+
         let table = usable(table, &issues)?;
         for service in table.services() {
             self.assembly.built.insert(service.name.clone(), Arc::clone(service));

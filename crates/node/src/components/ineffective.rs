@@ -21,6 +21,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
             _ => None,
         })
     };
+
     let mut lines = Vec::new();
     for body in bodies {
         let Body::Resiliency(resource) = body else { continue };
@@ -35,6 +36,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
                     Some(Block::State | Block::Pubsub | Block::Bindings | Block::Crypto)
                 )
             };
+
             if !component.is_none_or(takes_policies) {
                 lines.push(format!(
                     "the policies that {resource} names for the component {name} have no effect: \
@@ -42,6 +44,7 @@ fn policies(bodies: &[&Body], all: &[Resource]) -> Vec<String> {
                 ));
             }
         }
+
         for (id, target) in &targets.apps {
             let named = &target.policies.names;
             let unused = policies.keys().filter(|(kind, name)| {

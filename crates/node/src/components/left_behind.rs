@@ -22,12 +22,14 @@ pub(super) async fn find(
             return find_events(space, leaving, *adopts_events, app_ids).await.map_err(unread);
         }
     };
+
     let mut manifest = Manifest::of(space, &leaving.component, target);
     let mut locations = manifest.locations().await.map_err(unread)?;
     if !locations.is_empty() {
         let located = manifest.locate(target).await;
         located.map_err(|error| RecordError::Refused(DataError::External(Box::new(error))))?;
     }
+
     let here = [manifest.location().to_owned()];
     if !locations.contains(&here[0]) && has_data(space, &leaving.component).await? {
         return Ok(Some(
@@ -37,6 +39,7 @@ pub(super) async fn find(
     if locations.is_empty() {
         return Ok(None);
     }
+
     let own = manifest.find_uncopied(&here, |key| keys.contains(key));
     if let Some(change) = own.await.map_err(unread)? {
         return Ok(Some(LeftBehind::Change(uncopied(change))));
@@ -47,9 +50,11 @@ pub(super) async fn find(
     {
         return Ok(Some(LeftBehind::RenamedActors(copied)));
     }
+
     if stage == Stage::AfterMove {
         return Ok(None);
     }
+
     // The move takes the embedded store from the other apps too. Each of them may have a database of its own.
     let of_others = manifest.find_uncopied(&locations, |key| !keys.contains(key));
     Ok(of_others.await.map_err(unread)?.map(uncopied).map(LeftBehind::ChangeOfOtherApp))
@@ -64,6 +69,7 @@ async fn find_events(
     let broker = &leaving.component.head.name;
     let snapshot = space.snapshot(Level::Linearizable).await?;
     let delayed = DelayedEvents::find(&*snapshot, broker, &leaving.app, app_ids).await?;
+
     // These come first, since only they are still refused after the move.
     if !adopts_events && let Some(topic) = delayed.own {
         return Ok(Some(LeftBehind::UnadoptedEvents(topic)));

@@ -156,6 +156,7 @@ impl Manifest {
         if self.is_marked {
             return Ok(());
         }
+
         let world = self.space.world();
         // If the database took no mark before the move, the notes and the journal under its address protect the writes of the apps.
         let location = if self.has_moved && self.locations().await?.contains(&self.location) {
@@ -279,6 +280,7 @@ impl Manifest {
             });
             changes
         };
+
         // Deletions come first, because their remedy also copies the writes.
         let mut notes = self.notes();
         while let Some(deletions) = self.next_deletions(&mut notes).await? {
@@ -286,6 +288,7 @@ impl Manifest {
                 return Ok(Some(found));
             }
         }
+
         for mut rows in Row::ranges(&self.name).map(Some) {
             while let Some(writes) = self.next_writes(&mut rows).await? {
                 if let Some(found) = self.uncopied(counted(writes), locations).await?.pop() {
@@ -312,6 +315,7 @@ impl Manifest {
                 revisions.push(entry.value.revision);
             }
         }
+
         let found = snapshot.get_many(&keys).await?;
         let mut deletions = Vec::new();
         for ((key, revision), found) in keys.iter().zip(revisions).zip(found) {
@@ -347,6 +351,7 @@ impl Manifest {
             if changes.is_empty() {
                 break;
             }
+
             let keys =
                 Vec::from_iter(changes.iter().map(|change| self.key_of(&change.row, location)));
             let notes = self.space.snapshot(Level::Linearizable).await?.get_many(&keys).await?;

@@ -124,6 +124,7 @@ pub(super) async fn build(
     assembly.notices.extend(policies.off.iter().map(|(_, name)| {
         format!("the policy {name} is off, since it would not follow the test's clock; --real {name} turns it on")
     }));
+
     let mut builder = Builder {
         node,
         app,
@@ -148,6 +149,7 @@ pub(super) async fn build(
     }
     builder.add_pipelines(&components)?;
     builder.assembly.notices.extend(ineffective::warnings(&bodies, &loaded.resources, app));
+
     // Restore the order of the files; components were built in dependency order.
     let position = |built: &Registered| {
         components.iter().position(|component| component.head.name == built.name)
@@ -158,9 +160,11 @@ pub(super) async fn build(
     }
     fixed_groups::check(&components, &mut builder.assembly.built, app, node.settings.strictness)?;
     builder.add_gateway(loaded)?;
+
     let documents = loaded.documents(&app.id, &app.namespace);
     let space = node.engines.space(Backend::Engine).ok();
     Setup::attach(&mut builder.assembly.built, &documents, space.as_ref());
+
     let Builder { assembly, endpoints, fetched, unrecorded, .. } = builder;
     let Assembly { built: components, notices, warnings, issues, on_use, .. } = assembly;
     let inbound = policies.inbound_calls(&app.id, &*node.world)?;
@@ -236,6 +240,7 @@ impl Builder<'_> {
         if middleware::TYPES.contains(&kind.as_str()) {
             return Ok(());
         }
+
         let why = if self.configuration.component_allowed(kind, &component.version) {
             if self.add_stub(component)? {
                 return Ok(());
@@ -245,6 +250,7 @@ impl Builder<'_> {
         } else {
             DENIED.to_owned()
         };
+
         self.assembly.issues.push(Issue {
             severity: Severity::Warning,
             code: "OUTR-0012",
@@ -281,6 +287,7 @@ impl Builder<'_> {
         if backend == Backend::External {
             self.node.engines.served_externally().remember(name);
         }
+
         self.assembly.notices.extend(notice);
         if let Err(failure) = self.add(component, backend).await {
             return self.go_without(component, failure).map(Some);
@@ -300,6 +307,7 @@ impl Builder<'_> {
         if self.needs_restart {
             return Err(failure);
         }
+
         let name = &component.head.name;
         let previous = self.assembly.previous;
         let is_in_use =
@@ -312,6 +320,7 @@ impl Builder<'_> {
         } else {
             return Err(failure);
         };
+
         // The error may have occurred after the component was inserted.
         self.assembly.built.remove(name);
         Ok(self.node.feed().map(|feed| feed.redact(&why)).unwrap_or(why))
@@ -321,6 +330,7 @@ impl Builder<'_> {
         self.ping = Arc::default();
         self.plugged = None;
         let block = Block::of(&component.type_name);
+
         // A dry run connects only to what it has to read. Another connection could take the session of the running app.
         let is_served_by_program = backend == Backend::External && self.has_program_for(component);
         let is_unconnected = self.assembly.is_dry_run
@@ -334,11 +344,13 @@ impl Builder<'_> {
             self.register(component, Vec::new(), (backend == Backend::External).then(Vec::new));
             return Ok(());
         }
+
         let values = self.resolve(component)?;
         self.plugged = match backend {
             Backend::External if !is_unconnected => Box::pin(self.plug(component, &values)).await?,
             _ => None,
         };
+
         let connectors = if is_unconnected && block == Some(Block::State) {
             self.unconnected_store(component, &values)
         } else {
@@ -353,9 +365,11 @@ impl Builder<'_> {
         if !is_unconnected {
             self.check_keys(component, &spec.settings, served)?;
         }
+
         spec.settings.switch(EMBEDDED)?;
         let Some(factory) = BLOCKS.factory(&component.type_name) else { return Ok(()) };
         let capabilities = factory.build(&mut self.assembly, &spec)?;
+
         // That reads the store, and the first read of a database can create its tables.
         if !self.assembly.is_dry_run {
             factory.verify(&mut self.assembly, spec).await?;
@@ -366,6 +380,7 @@ impl Builder<'_> {
         if let Some(link) = self.plugged.clone() {
             self.assembly.built.insert(component.head.name.clone(), Arc::new(Plugged(link)));
         }
+
         let addresses = (backend == Backend::External).then(|| {
             let setting = |name: &str| {
                 let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -411,6 +426,7 @@ impl Builder<'_> {
         if let Some(link) = &self.plugged {
             self.connector_context(component).offer_ping(link, Link::ping);
         }
+
         let probe = addresses.as_ref().and_then(|addresses| match self.ping.get() {
             Some(ping) => Some(Probe::new(Arc::clone(ping))),
             // A direct connection says nothing about a service behind a proxy.
@@ -419,6 +435,7 @@ impl Builder<'_> {
             }
             None => Probe::connecting(addresses.clone()),
         });
+
         // A test runtime does not even connect to external systems.
         if self.node.world.sandbox().is_none() {
             self.assembly.built.probes.extend(probe.map(|probe| (name.clone(), probe)));
@@ -452,6 +469,7 @@ impl Builder<'_> {
             let bytes = bytes.try_into().unwrap_or_default();
             uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
         };
+
         let pod = self.env("POD_NAME");
         let templates = Templates {
             app_id: &self.app.id,

@@ -125,9 +125,11 @@ impl Recording<'_> {
                 if asks_to_move(component) { Obstacle::AppsRun } else { Obstacle::NotAsked };
             return self.admit(obstacle).map(drop).map_err(Setback::Refused);
         }
+
         if self.is_leaving {
             Box::pin(self.check_after_move()).await?;
         }
+
         let folder = self.node.engines.served_externally();
         folder.remember(&folder_line(component));
         if self.is_leaving {
@@ -199,12 +201,14 @@ impl Unrecorded {
             false if self.has_left_stand_in => Stage::AfterMove,
             false => return Ok(None),
         };
+
         if stage == Stage::BeforeMove {
             let has_others = any_runs_elsewhere(node, &|_| true, GONE_AFTER).await;
             if has_others.map_err(|error| unusable(component, &error))? {
                 return Ok(Some(self.as_move(Obstacle::AppsRun)));
             }
         }
+
         let found = Box::pin(left_behind::find(&space, self, stage)).await;
         match found {
             Ok(left) => Ok(left.map(|left| self.as_move(Obstacle::Leaves(left, stage)))),

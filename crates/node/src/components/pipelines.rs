@@ -49,6 +49,7 @@ pub(crate) fn component_of<'c>(
     if !configuration.component_allowed(type_name, &component.version) {
         return refuse("the configuration denies that type");
     }
+
     if place == BEFORE_APP
         && component.is_guard()
         && app.channel.as_ref().is_some_and(|app| app.is_grpc())
@@ -66,6 +67,7 @@ impl Builder<'_> {
         let [(api_place, before_api), (app_place, before_app)] = of(self.configuration, self.app);
         self.assembly.built.http_pipeline = self.pipeline(api_place, before_api, components)?;
         self.assembly.built.app_pipeline = self.pipeline(app_place, before_app, components)?;
+
         let served =
             components.iter().filter(|component| TYPES.contains(&component.type_name.as_str()));
         for component in served {
@@ -79,11 +81,13 @@ impl Builder<'_> {
                     .push(format!("{name} ({kind}) has no effect: no pipeline names it"));
             }
         }
+
         if !before_app.is_empty() && self.app.channel.as_ref().is_some_and(|app| app.is_grpc()) {
             self.assembly
                 .notices
                 .push("appHttpPipeline has no effect: the app speaks gRPC".to_owned());
         }
+
         // Not an error, as in Dapr: the gRPC port may be out of reach in another way.
         if self.app.api.api_token.is_none() && self.app.gateway.is_none() {
             let guard = components.iter().find(|component| {

@@ -65,6 +65,7 @@ impl Builder<'_> {
         if self.assembly.previous.is_none() {
             self.node.wait_for_containers(&contested).await;
         }
+
         let types = components.iter().map(|component| component.type_name.as_str());
         let offers = self.node.sockets.find(types).await.into_iter();
         self.offers = offers
@@ -73,10 +74,12 @@ impl Builder<'_> {
         for kind in contested {
             self.keep_with_socket(kind);
         }
+
         // Only a program that the user has named may be a custom build.
         if self.node.settings.components_program.is_none() {
             return Ok(());
         }
+
         let unserved = components.iter().copied().find(|component| {
             !self.offers.contains_key(&component.type_name)
                 && backend::unsupported_type(component).is_some()
@@ -135,17 +138,20 @@ impl Builder<'_> {
                 sockets.open_for(&app, offer.clone(), name, settings, component.init_timeout);
             return opening.await.map(Some).map_err(|why| unusable(component, &why));
         }
+
         if !self.has_companion_for(component) {
             return Ok(None);
         }
         let launch = self.launch();
         let link = self.companion_link(&launch, component, settings);
+
         // One that is in use reconnects by itself, so its outage need not refuse a reload.
         let previous =
             self.assembly.previous.and_then(|all| all.of::<Plugged>().get(&component.head.name));
         if previous.is_some_and(|previous| Arc::ptr_eq(&previous.0, &link)) {
             return Ok(Some(link));
         }
+
         let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
@@ -155,6 +161,7 @@ impl Builder<'_> {
             self.needs_restart = true;
             return Err(unusable(component, &why));
         }
+
         self.fetched.unopened.push(link);
         Err(match launch.find() {
             Ok(_) if is_replacement => postponed(component).why(why),

@@ -150,6 +150,7 @@ pub(super) fn wanted<'a>(
     for component in components {
         drop(outrigger_resources::resolve(component, &note, &|_| None));
     }
+
     for endpoint in endpoints {
         drop(resolve_headers(endpoint, &note, &|_| None));
         drop(resolve_tls(endpoint, &note, &|_| None));
@@ -191,6 +192,7 @@ impl Builder<'_> {
             self.fetch(wanted([store], [])).await;
             self.add_or_skip(store).await?;
         }
+
         self.fetch(wanted(others.iter().copied(), endpoints(bodies))).await;
         for component in others {
             self.add_or_skip(component).await?;
@@ -204,6 +206,7 @@ impl Builder<'_> {
             // The controller has resolved these, so the pod needs no right to read Secrets.
             wanted.retain(|(store, _)| store != SECRET_STORE);
         }
+
         let optional_stores = self.optional_components();
         let deciding = self.deciding_secrets();
         let is_optional = |(store, _): &Place| optional_stores.contains(store);
@@ -211,6 +214,7 @@ impl Builder<'_> {
         let record = |(store, name): &Place| format!("{store} secret {name:?}");
         let Fetched { answers, failures, .. } = &mut self.fetched;
         wanted.retain(|place| !answers.contains_key(place) && !failures.contains_key(place));
+
         let world = &*self.node.world;
         let built = &self.assembly.built;
         let due = Deadline::after(world, INIT_TIMEOUT_DEFAULT);
@@ -236,6 +240,7 @@ impl Builder<'_> {
                 }
             }
         });
+
         for (outcome, place) in join_all(lookups).await.into_iter().zip(&wanted) {
             if let (Err(why), Some(_)) = (&outcome, earlier(place)) {
                 let (store, name) = place;
@@ -246,6 +251,7 @@ impl Builder<'_> {
             if is_optional(place) && matches!(outcome, Ok(Ok(_))) {
                 external.remember(&record(place));
             }
+
             let answer = match outcome {
                 Ok(answer) => Some(answer),
                 Err(error) => {
@@ -272,6 +278,7 @@ impl Builder<'_> {
             let is_of_companion = declared.iter().any(|component| {
                 component.head.name == *store && self.has_companion_for(component)
             });
+
             // Without the program, every start has had the same empty settings.
             if !is_of_companion || self.launch().find().is_err() {
                 continue;

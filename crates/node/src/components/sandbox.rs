@@ -41,6 +41,7 @@ pub(super) fn confined<'a>(world: &dyn World, component: &'a Component) -> Cow<'
     if world.sandbox().is_none() {
         return Cow::Borrowed(component);
     }
+
     let mut component = component.clone();
     if component.type_name == "state.replicated" {
         // It would send the test's writes to the other sites.
@@ -73,6 +74,7 @@ impl Builder<'_> {
         {
             return Ok(false);
         }
+
         let stub = StubBinding {
             url: format!("http://{name}{BINDING_DOMAIN}"),
             client: Arc::clone(self.node.invoker.outbound()),

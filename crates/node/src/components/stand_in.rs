@@ -50,6 +50,7 @@ impl Builder<'_> {
                 || is_open && self.is_only_external(component).await;
             return Ok(is_external.then_some(Choice::External));
         }
+
         if !is_open {
             return Ok(None);
         }
@@ -111,6 +112,7 @@ impl Builder<'_> {
                 is_decided.then(|| state.scope_prefix(built, AppName::new(namespace, app_id)));
             return Successor::Store { store: state.store.clone(), keys, actor_prefix };
         }
+
         let apps = self.node.engines.served_externally().endings(&stand_in_line(component, ""));
         Successor::Broker {
             adopts_events: adopts_embedded_broker(built, name),

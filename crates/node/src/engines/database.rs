@@ -64,12 +64,14 @@ impl Engines {
                 if let Some(engine) = opened?? {
                     return Ok(engine);
                 }
+
                 *wrong_seal = seal;
                 tracing::error!(
                     "this standby does not take over until {} is a copy of the holder's",
                     own.join(seal_file::NAME).display()
                 );
             }
+
             Err(Refused::InUse(
                 format!(
                     "this runtime is a standby without the holder's {} {}",
@@ -79,6 +81,7 @@ impl Engines {
                 .into(),
             ))
         };
+
         let shared = Shared::open_or_stand_by(folder, Arc::clone(&self.host), open).await;
         started.store(true, Ordering::Relaxed);
         shared
@@ -101,6 +104,7 @@ pub(super) async fn claim(
         .mode(0o700)
         .create(&database.folder)
         .map_err(|error| ShareError::Failed(error.into()))?;
+
     let given = Arc::clone(&world);
     let open = move || {
         let server = server.clone();
@@ -150,6 +154,7 @@ async fn open_postgres(
             return Err(if is_held { Refused::InUse(message) } else { Refused::Failed(message) });
         }
     };
+
     let failing = Arc::clone(&engine);
     let closed = Arc::clone(&engine);
     let engine = Engine {

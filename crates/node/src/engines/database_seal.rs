@@ -25,6 +25,7 @@ pub(super) async fn adopt(folder: &Path, space: Space) -> io::Result<()> {
     if others.is_empty() || !is_wrong(&own, space.clone()).await {
         return Ok(());
     }
+
     for other in others {
         let key = read(&fs::read_to_string(&other)?);
         let authority =

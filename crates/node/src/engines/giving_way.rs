@@ -27,6 +27,7 @@ impl Engines {
         if !self.needs_seal {
             return self.warn_of_standby(&connect).await;
         }
+
         loop {
             if folder.join(seal_file::NAME).exists()
                 && let Err(error) = announce_standby(&connect, &*self.host).await

@@ -29,6 +29,7 @@ pub(super) fn governed(
             stop.clone().run_until_cancelled_owned(Box::pin(erasure::serve(store.clone(), files)));
         drop(world.spawn("erasures", Box::pin(async { serving.await.unwrap_or_default() })));
     }
+
     let engine = Governor::new(store, &BLOCKS, stop.clone());
     let running = stop.drop_guard();
     let close = Box::new(move || {

@@ -139,6 +139,7 @@ impl Engines {
         if settings.backups.is_some() {
             options.log_bytes_kept = LOG_BYTES_FOR_BACKUPS;
         }
+
         let location = settings.data.clone();
         let cluster = settings.cluster.clone();
         let served_externally = ServedExternally::of(&location).read_only(settings.is_dry_run);
@@ -149,6 +150,7 @@ impl Engines {
             DataLocation::Database(database) => Some(database.folder.clone()),
             DataLocation::Memory => None,
         };
+
         let peers = folder.as_deref();
         let peers = peers.map(|folder| {
             PeerProcesses::new(folder, home.own_range(), peer_settings(settings), world.clone())
@@ -159,6 +161,7 @@ impl Engines {
         {
             peers.hold_direct_port(held);
         }
+
         let durable = OnceLock::new();
         let limits = OnceLock::new();
         Self {
@@ -224,6 +227,7 @@ impl Engines {
         let (Some(folder), Some(peers)) = (&self.folder, &self.peers) else { return };
         // The sockets must be open before anything in the store names this process.
         peers.open_sockets();
+
         let local = EngineSlot::default();
         let shared = match &self.location {
             DataLocation::Host(host) => {
@@ -252,6 +256,7 @@ impl Engines {
                 "another process holds the data folder on its own; it becomes a node of a cluster when this process takes it over"
             );
         }
+
         let durable = shared.map(|shared| {
             let mut engine = self.fence.around(shared.clone());
             if self.is_dry_run {
@@ -276,6 +281,7 @@ impl Engines {
         tracing::warn!(
             "another runtime holds the database; this one waits as a standby, and starts its apps when it takes over"
         );
+
         let waiting = async {
             while shared.missing().is_some() {
                 changes.next().await;
@@ -388,6 +394,7 @@ impl Engines {
             return Ok(Arc::clone(broker));
         }
         let space = self.space_in(&mut opened, backend)?;
+
         // A broker in memory drops messages of topics without a subscription, as Dapr's does. A test wants to see them.
         let keeps_without_subscribers =
             backend != Backend::Memory || self.world.sandbox().is_some();
@@ -400,6 +407,7 @@ impl Engines {
             Some(others) => Broker::open_among(space, name, settings, others),
         };
         broker.set_grants(Arc::new(grants));
+
         let swept = Arc::clone(&broker);
         let peers = peers.cloned();
         let sweep = async move {
@@ -432,6 +440,7 @@ impl Engines {
         if let Some(limits) = self.limits.get() {
             limits.close().await;
         }
+
         if let Some(Ok(durable)) = self.durable.get() {
             durable.shared.close(grace).await;
         }
@@ -543,17 +552,20 @@ fn open_folder(
             let world = Arc::clone(world);
             block_on(async move { world.sleep(RELEASE_PAUSE).await })?;
         };
+
         let cluster::Started { engine, node, server } =
             opened.map_err(|error| Refused::Failed(Box::new(error)))?;
         *slot() = Held { local: Weak::new(), cluster: node, server };
         return Ok(failing_if_deleted(engine, folder, world));
     }
+
     let filter = StepFilter::default();
     // A filter trusts its first reading. In a takeover, the host's clock may be in the middle of a step.
     filter.now_us(known);
     let filtered = Retimed::new(Arc::clone(world), filter);
     let local = Local::open(folder, filtered, options.clone()).map_err(refused)?;
     slot().local = Arc::downgrade(&local);
+
     let failing = Arc::clone(&local);
     let closed = Arc::clone(&local);
     let files =
@@ -649,6 +661,7 @@ fn not_shared(folder: &Path, error: &ShareError) -> Failure {
             .why(source)
             .help("all nodes need the same secret, and must reach each other at their --cluster addresses");
     }
+
     let what = format!("the data folder {} cannot be shared", folder.display());
     Failure::new(FOLDER_HELD, Exit::Failed, what)
         .at(format!("--data-dir {}", folder.display()))
@@ -683,6 +696,7 @@ fn open_failure(folder: &Path, error: &OpenError) -> Failure {
             ("OUTR-0011", "cannot be opened", ELSEWHERE)
         }
     };
+
     let failure = Failure::new(code, Exit::Failed, format!("the data folder {folder} {what}"))
         .at(format!("--data-dir {folder}"))
         .why(error)

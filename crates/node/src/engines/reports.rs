@@ -60,6 +60,7 @@ pub(super) fn of_cluster(node: &Cluster) -> ClusterReport {
             problem: problem.map(str::to_owned),
         }
     };
+
     ClusterReport {
         nodes: node.member_statuses().into_iter().map(shown).collect(),
         is_leader: status.leader == Some(status.node),

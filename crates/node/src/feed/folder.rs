@@ -23,6 +23,7 @@ pub(super) fn write(
         fs::remove_dir_all(folder)?;
     }
     fs::create_dir_all(folder)?;
+
     let old = written.map(files).unwrap_or_default();
     let new = files(selection);
     for path in old.keys().filter(|path| !new.contains_key(*path)) {
@@ -33,6 +34,7 @@ pub(super) fn write(
             drop(fs::remove_dir(parent));
         }
     }
+
     for (path, content) in new {
         if old.get(path) != Some(&content) {
             replace(&folder.join(path), &content.0)?;

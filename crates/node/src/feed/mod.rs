@@ -174,6 +174,7 @@ impl Feed {
                 loaded.defaults &= component.block() != "secretstores";
             }
         }
+
         let staged = self.staged().unwrap_or_default();
         let is_staged = |kind, name: &str| staged.contains_key(&feed::key(kind, name));
         let mut built_in = Vec::from_iter(
@@ -185,6 +186,7 @@ impl Feed {
         {
             built_in.push((SECRET_STORE, "secretstores.kubernetes"));
         }
+
         built_in.retain(|(name, _)| !is_staged(COMPONENT, name));
         loaded.resources.extend(resources::built_in(&built_in));
         loaded
@@ -212,6 +214,7 @@ impl Feed {
         let issue = failure.into_issue(&Origin::file(&self.settings.folder));
         let cause =
             if OBJECTIONS.contains(&issue.code) { Cause::Objection } else { Cause::Failure };
+
         // The remedies of other failures speak of files.
         let applies_here = issue.code == LEFT_BEHIND || issue.remedy == HOW_TO_INSTALL;
         let text = if applies_here && !issue.remedy.is_empty() {

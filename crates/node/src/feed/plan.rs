@@ -56,6 +56,7 @@ impl Plan {
                 .filter_map(|changes| changes.iter().find(|change| self.reason(change).is_none()))
                 .cloned(),
         );
+
         let best = self.best();
         let alone = new.clone().into_iter().chain(wanted.concat()).map(|change| vec![change]);
         [new, best]
@@ -104,6 +105,7 @@ impl Plan {
         let blamed = changes
             .iter()
             .find(|change| changes.len() == 1 || rejection.key.as_ref() == Some(&change.key))?;
+
         // The reason of a change alone stands, so that two reasons do not take turns.
         if self.reason(blamed).is_some_and(|earlier| changes.len() > 1 || earlier == rejection) {
             return None;
@@ -180,6 +182,7 @@ impl Plan {
                 continue;
             }
             let current = self.in_force.get(key);
+
             // The last good version can lag behind this sidecar, and going back might undo a restriction.
             let is_outdated = |version: &Version| {
                 version.generation != offer.item.generation && self.is_older(key, version)
@@ -193,6 +196,7 @@ impl Plan {
                 version: Some(Arc::clone(candidate)),
             })));
         }
+
         let removed = self.in_force.keys().filter(|key| !offers.contains_key(*key));
         wanted.extend(removed.map(|key| vec![Change { key: key.clone(), version: None }]));
         wanted

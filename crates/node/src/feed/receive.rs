@@ -26,6 +26,7 @@ pub(crate) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
             backoff.reset();
             logged.clear();
         }
+
         if backoff.failures() >= FAILURES_BEFORE_WARNING && logged != error.to_string() {
             logged = error.to_string();
             tracing::warn!(

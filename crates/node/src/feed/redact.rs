@@ -21,6 +21,7 @@ pub(super) fn redact(text: &str, secrets: &BTreeSet<String>) -> String {
             .filter(|word| word.len() >= WORD_BYTES_MIN || *word == secret);
         words.extend(telling.map(str::to_lowercase));
     }
+
     let mut redacted = String::new();
     for piece in text.split_inclusive(is_separator) {
         let word = piece.trim_end_matches(is_separator);

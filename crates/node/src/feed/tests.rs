@@ -72,6 +72,7 @@ impl Pod {
         let mut pod = Self::among(folder, "first", &variables);
         drop(pod.node.world.spawn("app", Box::pin(serve_actor_types(listener))));
         pod.send(offers).await;
+
         let sidecar = Arc::clone(&pod.node.sidecars()[0]);
         sidecar.attach(port);
         let world = &*pod.node.world;
@@ -88,6 +89,7 @@ impl Pod {
         let environment = Environment::of(&[variables, &ports].concat());
         let mut layers = Layers::default();
         read_environment(&mut layers, &environment).unwrap();
+
         let feed = FeedSettings {
             folder: memory.join("resources"),
             configurations: configurations.iter().map(ToString::to_string).collect(),
@@ -97,6 +99,7 @@ impl Pod {
         app.resources = vec![feed.folder.clone()];
         app.configuration = feed.configuration_files();
         app.ports.metrics = None;
+
         let mut settings = NodeSettings::read(&layers, &environment, ComponentsMode::Real).unwrap();
         settings.feed = Some(feed);
         let node = Node::open(settings, environment, TokioWorld::new(), Arc::new(|_, _| {}));
@@ -199,6 +202,7 @@ fn offer(kind: &str, name: &str, specs: &[(i64, &Value)]) -> Offer {
         if kind == "Component" {
             document["auth"] = json!({ "secretStore": "kubernetes" });
         }
+
         if kind == "Saga" {
             document["apiVersion"] = json!(outrigger_resources::saga::API_VERSION);
             document["scopes"] = json!(["shop"]);
@@ -206,6 +210,7 @@ fn offer(kind: &str, name: &str, specs: &[(i64, &Value)]) -> Offer {
         let files = [(file, Content(document.to_string().into_bytes()))].into();
         Arc::new(Version { generation: *generation, files, ..Version::default() })
     };
+
     let generation = specs.first().map_or(1, |(generation, _)| *generation);
     let item = Item { key: format!("{kind}/{name}"), generation, ..Item::default() };
     Offer { item, versions: specs.iter().map(version).collect() }
@@ -238,6 +243,7 @@ async fn serve_actor_types(listener: TcpListener) {
                 body = r#"{"entities":["Cart"]}"#;
             }
         }
+
         let response = format!(
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
@@ -302,6 +308,7 @@ async fn a_pod_never_runs_without_its_configuration() {
     pod.defaults = vec!["secretstore".to_owned()];
     assert!(pod.send(&[]).await.waits.unwrap().contains("strict"));
     assert!(pod.send(&[&offer("Configuration", "strict", &[])]).await.waits.is_some());
+
     // The store is one of another app, which this sidecar does not get.
     let scopes = json!([{ "storeName": "vault", "defaultAccess": "deny" }]);
     let denial =
@@ -329,6 +336,7 @@ async fn a_secret_is_neither_empty_nor_reported() {
     let mut pod = Pod::start(memory.path(), &[]);
     assert!(pod.send(&[&without]).await.waits.unwrap().contains("OUTR-0125"));
     assert_eq!(pod.send(&[&with("fine")]).await.waits, None);
+
     let apps = vec![pod.node.sidecars()[0].settings().clone()];
     let injected = Environment::of(&[
         ("OUTRIGGER_CONTROLLER", "https://localhost"),
@@ -356,6 +364,7 @@ async fn no_default_store_stands_in_for_a_declared_one() {
         pod.send(offer.as_slice()).await;
         assert_eq!(!pod.components().is_empty(), has_store, "{offer:?}");
     }
+
     let mut new = Pod::among(folder.path(), "new", &[]);
     new.defaults = vec!["statestore".to_owned(), "lockstore".to_owned()];
     new.send(&[]).await;
@@ -434,6 +443,7 @@ fn changes_that_fail_alone_are_not_reported_before_they_were_tried_together() {
         let set = Set { revision: 1, offers: offers.collect(), defaults: Vec::new() };
         Some(Arc::new(Received { connection: 0, set }))
     };
+
     let fail_next = |plan: &mut Plan| {
         let attempt = plan.next_attempt().unwrap();
         plan.fail(&attempt, &Rejection::of("Saga/other", "no"));
@@ -442,6 +452,7 @@ fn changes_that_fail_alone_are_not_reported_before_they_were_tried_together() {
     let mut plan = Plan::default();
     plan.aim_at(received(&["a"]));
     assert_eq!(fail_next(&mut plan), (1, true));
+
     plan.aim_at(received(&["a", "b"]));
     assert_eq!(fail_next(&mut plan), (1, false));
     assert_eq!(fail_next(&mut plan), (2, true));

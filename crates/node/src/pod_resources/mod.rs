@@ -53,6 +53,7 @@ pub(crate) fn read(
         }
     }
     stage(feed, node, selection)?;
+
     let loaded = node.resources.read(&app.resources);
     let of_check = node.check_before_reload();
     if let Some(error) =
@@ -60,6 +61,7 @@ pub(crate) fn read(
     {
         return Err(error.into());
     }
+
     let (configuration, issues) = resources::configuration(node, app)?;
     Resolution::read(&configuration, &node.world)?;
     Ok(Staged { loaded, configuration, issues })

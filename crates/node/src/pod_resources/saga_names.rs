@@ -19,6 +19,7 @@ pub(crate) fn refuse_both_names(
     if node.settings.allows_leftovers {
         return Ok(());
     }
+
     for saga in &components.workflows {
         let name = &saga.head.name;
         for other in components.workflows.iter().filter(|workflow| workflow.head.name != *name) {
@@ -30,6 +31,7 @@ pub(crate) fn refuse_both_names(
             } else {
                 continue;
             };
+
             if let Some(topic) = common_topic(saga, other, may_divide) {
                 let what = format!(
                     "the sagas {name} and {other_name} {relation}, and both read the topic {topic}"

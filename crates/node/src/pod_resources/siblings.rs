@@ -91,6 +91,7 @@ impl<'a> Siblings<'a> {
         for process in &self.processes {
             responses.push(within(world, deadline, self.ask_one(process, line(question))));
         }
+
         let mut outcome = self.is_empty().then_some(false);
         while let Some(response) = responses.next().await {
             match response {

@@ -61,6 +61,7 @@ pub(crate) async fn first_build(
                 Err(rejection) => waits = Some(rejection.reason),
             }
         }
+
         let received = sets.borrow_and_update().clone();
         if let Some(received) = received {
             let mut choice = Choice::new(&received.set);
@@ -70,6 +71,7 @@ pub(crate) async fn first_build(
             }
             feed.report(&received, choice.refusals, waits.clone());
         }
+
         if waits != logged
             && let Some(reason) = &waits
         {
@@ -108,6 +110,7 @@ impl Starter<'_> {
             ledger.restore_defaults(&choice.set.defaults).await?;
         }
         choice.replaced_defaults = ledger.history().await?.replaced_defaults;
+
         let (staged, built) = Box::pin(self.choose(choice, &app)).await?;
         for name in
             choice.set.defaults.iter().filter(|name| choice.replaced_defaults.contains(name))
@@ -148,6 +151,7 @@ impl Starter<'_> {
                     outages: Vec::from_iter(self.compare(&failures, choice, &siblings).await?),
                     ..Outside::new(components, &siblings)
                 };
+
                 let plan = review::from_outside(app, outside).await?;
                 if let Some(objection) = self.objection(&plan) {
                     break 'trial objection;
@@ -159,6 +163,7 @@ impl Starter<'_> {
                 last_resort.get_or_insert((selection, plan));
                 suspect
             };
+
             if !choice.step_back(&rejection) {
                 let (selection, plan) = last_resort.ok_or(rejection)?;
                 let first = self.build_new(&selection).await?;
@@ -217,6 +222,7 @@ impl Starter<'_> {
                     format!("the app's other pods do not respond, and neither does {name}: {why}");
                 return Err(Rejection::of(&key, reason));
             };
+
             self.silence_ends = None;
             if works {
                 return Ok(Some(Outage { component: name.clone(), why: why.clone() }));
@@ -328,6 +334,7 @@ impl<'a> Choice<'a> {
                 keys = vec![key.clone()];
             }
         }
+
         for key in &keys {
             *self.skipped.entry(key.clone()).or_default() += 1;
         }

@@ -50,6 +50,7 @@ impl Change<'_> {
                 changed.push(name.as_str());
             }
         }
+
         let name = AppName::new(&host.namespace, &host.app_id);
         let reload = Reload { old: &old, new, changed, others: &Others { node, app: name } };
         let planned = review::at_reload(&node.changing(name, Some(host)), reload).await;

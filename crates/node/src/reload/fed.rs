@@ -37,6 +37,7 @@ pub(super) fn start(node: &Arc<Node>, feed: &Arc<Feed>, applied: Applied, follow
     feed.keep_passed_over(&passed_over);
     feed.ignores_changes.store(!follows, Relaxed);
     feed.keep_copy(&plan.in_force);
+
     let reloader = Reloader {
         feed: Arc::clone(feed),
         started_with: applied.configuration.clone(),
@@ -103,6 +104,7 @@ impl Reloader {
             if is_rebuild && !std::mem::take(&mut is_rebuild_due) {
                 break;
             }
+
             let changes = attempt.unwrap_or_default();
             let follows = self.follows;
             let sockets = sockets(node, &self.applied.sidecar);
@@ -119,6 +121,7 @@ impl Reloader {
                     Trial { node, feed, applied, plan, changes: &changes, follows, passed_over };
                 Some(Box::pin(trial.run(delays)).await)
             };
+
             let outcome = tokio::select! {
                 outcome = trial => outcome,
                 // Waiting for a system that was down before must not delay a new change.
@@ -133,10 +136,12 @@ impl Reloader {
                 Some(Err(rejection)) => self.refuse(node, &changes, &rejection).await,
                 None => {}
             }
+
             if is_rebuild {
                 self.applied.sockets = sockets;
             }
         }
+
         // A gateway reads its certificates again later, and commands in the pod read the resources.
         if self.feed.staged().as_ref() != Some(&self.plan.in_force)
             && let Err(failure) = stage(&self.feed, node, &self.plan.in_force)
@@ -178,11 +183,13 @@ impl Reloader {
         if changes.is_empty() {
             parts.push("a pluggable component or a secret store has become available".to_owned());
         }
+
         let later = after_restart(&self.applied.configuration, &prepared.configuration);
         if !later.is_empty() {
             parts.push(format!("{later} after a restart"));
         }
         self.plan.succeed(changes);
+
         // First, so that a crash cannot bring back a store that this process has already left.
         self.feed.keep_copy(&self.plan.in_force);
         let outdated = self.plan.outdated();
@@ -218,6 +225,7 @@ impl Reloader {
             self.usage.is_recorded = false;
             self.record(node).await;
         }
+
         let subject = match self.plan.fail(changes, rejection) {
             Some(key) => key,
             None if changes.is_empty() => "resources".to_owned(),
@@ -242,6 +250,7 @@ impl Reloader {
         } else if self.problem.is_none() {
             self.problem = Some(list_failure(node, host, REFUSED));
         }
+
         let components = host.components.load();
         let mut refusals = BTreeMap::from_iter(
             left_out(&components).filter_map(|rejection| Some((rejection.key.clone()?, rejection))),
@@ -256,6 +265,7 @@ impl Reloader {
             }
         }
         refusals.extend(refused);
+
         // A Gateway would count as broken whenever a guarded route changes.
         refusals
             .retain(|key, rejection| rejection.cause != Cause::Delay || !is_of_kind(key, GATEWAY));

@@ -47,10 +47,12 @@ impl Trial<'_> {
         for change in self.changes {
             self.admit(change, &selection)?;
         }
+
         let Staged { loaded, configuration, issues } =
             pod_resources::read(feed, node, applied.sidecar.settings(), &selection)
                 .map_err(|error| feed.rejection(error))?;
         self.delay(&loaded, delays)?;
+
         let prepared = prepare(node, applied, loaded, configuration, issues)
             .await
             .map_err(|error| feed.rejection(error))?;
@@ -69,6 +71,7 @@ impl Trial<'_> {
         if !self.follows && !self.passed_over.contains(key) && !is_of_kind(key, GATEWAY) {
             return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
         }
+
         if version.is_none()
             && is_of_kind(key, SAGA)
             && let Some(heir) =
@@ -94,6 +97,7 @@ impl Trial<'_> {
                 GUARD_MISSING_FOR,
             )
         });
+
         let rollbacks =
             self.changes.iter().filter(|change| self.plan.is_rollback(change)).map(|change| {
                 (
@@ -104,6 +108,7 @@ impl Trial<'_> {
                     STALE_FOR,
                 )
             });
+
         let mut outcome = Ok(());
         for (reason, time) in guards.chain(rollbacks) {
             let end = delays.entry(reason.clone()).or_insert_with(|| Deadline::after(world, time));

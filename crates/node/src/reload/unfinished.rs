@@ -118,9 +118,11 @@ pub(super) fn refuse_cut_files(
             changed.push(file);
         }
     }
+
     if restrictions(&applied.configuration) != restrictions(configuration) {
         changed.extend(applied.sidecar.settings().configuration.iter().map(PathBuf::as_path));
     }
+
     let is_cut = |file: &&Path| {
         file.exists() && applied.endings.get(*file).is_some_and(|before| Ending::of(file) < *before)
     };

@@ -39,6 +39,7 @@ impl Sidecar {
             return;
         }
         channel.set_port(port);
+
         let directory = &self.host.directory;
         let id = &self.settings.id;
         let namespace = &self.settings.namespace;
@@ -52,12 +53,14 @@ impl Sidecar {
         }
         state.attached = true;
         self.apply_weight(&state);
+
         let verdicts = state.health.as_ref().map(AppHealth::subscribe);
         drop(state);
         self.announce();
         if self.finds_port() {
             tracing::info!(target: NOTICE, "{} listens on {port}", self.app_id());
         }
+
         let sidecar = Arc::clone(self);
         let start = async move {
             if let Some(store) = sidecar.held_store() {
@@ -71,9 +74,11 @@ impl Sidecar {
                 sidecar.become_ready();
                 store.until_released().await;
             }
+
             let settled = join_all(
                 BLOCKS.lifecycle().map(|block| block.attach(&sidecar.host, verdicts.clone())),
             );
+
             // An app that does not return its subscriptions still counts as ready.
             let deadline = Deadline::after(&*sidecar.world, SUBSCRIBE_TIMEOUT);
             drop(within(&*sidecar.world, deadline, settled).await);

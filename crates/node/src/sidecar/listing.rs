@@ -13,6 +13,7 @@ impl Sidecar {
         if state.leaving {
             return None;
         }
+
         let channel = self.settings.channel.as_ref();
         let callable = channel.filter(|channel| state.attached || channel.port.is_some());
         let mut profile = self.host.metadata.profile().borrow().clone();

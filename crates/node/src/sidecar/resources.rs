@@ -43,12 +43,14 @@ impl Sidecar {
                 "Component loaded: {name} ({type_name}/{version})"
             );
         }
+
         for change in built.on_use {
             change();
         }
         node.notice(built.notices.into_iter().map(Notice::plain));
         let warning = |(code, text)| Notice { code: Some(code), text };
         node.notice(built.warnings.into_iter().map(warning));
+
         let milder = loaded.issues.iter().filter(|issue| issue.severity != Severity::Error);
         let milder = milder.chain(&built.issues);
         node.notice(milder.map(Notice::from));
@@ -59,6 +61,7 @@ impl Sidecar {
         let unresolved = unresolved.map(|issue| list_as_problem(&self.host, issue)).collect();
         let metrics = self.host.metrics.configure(&configuration.metrics);
         node.notice(metrics.err().map(|error| Notice::plain(error.to_string())));
+
         let configuration = Arc::new(configuration);
         let mut components = built.components.with_state_of(&self.host.components.load());
         components.configuration = Some(Arc::clone(&configuration));
@@ -74,6 +77,7 @@ impl Sidecar {
             }
             channel.set_inbound(inbound.map(Arc::new));
         }
+
         let sampling = traces::sampling(&node.environment, &configuration.tracing);
         self.host.settings.sampling_rate.set(sampling);
         // The restrictions come first, so that a new component is never there without them.

@@ -22,12 +22,14 @@ impl Sidecar {
             stopped.run_until_cancelled(Box::pin(watch_outages(Arc::clone(&watched)))).await;
             watched.forget_outages();
         });
+
         let watching = leftovers::watch(host(), node.store().ok(), self.store.is_some());
         let listing = stop().run_until_cancelled_owned(Box::pin(watching));
         self.spawn("leftovers", async { listing.await.unwrap_or_default() });
         for listener in listeners.http {
             self.spawn("http server", serve_http(host(), Surface::Full, listener, stop()));
         }
+
         tracing::info!(
             scope = "dapr.runtime.http",
             app_id,
@@ -36,6 +38,7 @@ impl Sidecar {
         for listener in listeners.grpc {
             self.spawn("grpc server", serve_grpc(host(), listener, stop()));
         }
+
         tracing::info!(
             scope = "dapr.runtime.grpc.api",
             app_id,

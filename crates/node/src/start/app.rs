@@ -32,6 +32,7 @@ pub(super) async fn start(
         settings.ports.metrics = None;
     }
     built.issues.extend(issues);
+
     let listeners = Listeners::open(&settings, when_taken, &node.ports)?;
     let channel = match &settings.channel {
         Some(app) => Some(channel(app, settings.app_token.as_deref(), &node.world)?),
@@ -59,6 +60,7 @@ pub(super) async fn start(
     if node.settings.has_private_backlog {
         outrigger_credentials::pod::protect_backlog(&host, crate::api_server::find)?;
     }
+
     // Without the store, components that need it report the error.
     if let Ok(space) = node.engines.space(Backend::Engine) {
         BLOCKS.lifecycle().for_each(|block| block.open(&host, &space));
@@ -67,10 +69,12 @@ pub(super) async fn start(
         // Outgoing calls count as coming from this zone.
         node.directory.set_zone(Some(settings.profile.zone.as_str().into()));
     }
+
     // Cannot fail: the host is new.
     drop(host.registry.set(node.registry_view()));
     Box::pin(changes::admit_start(node, &host, &built.components)).await?;
     moves::record_external(node, &built.unrecorded, Occasion::Start).await?;
+
     let sidecar = Sidecar::new(node, index, settings, host, listeners.ports.clone(), channel);
     sidecar.refresh(node, built, configuration, &loaded).await;
     sidecar.apply_profile();
@@ -126,6 +130,7 @@ fn channel(
         })?;
         headers.push((HeaderName::from_static("dapr-api-token"), value));
     }
+
     let max_concurrency = app.max_concurrency;
     let settings = ChannelSettings { max_concurrency, headers, ..ChannelSettings::default() };
     Ok(AppChannel::new(target, settings, Arc::clone(world)))

@@ -100,6 +100,7 @@ impl Node {
             // An app can subscribe before other hosts are served.
             self.engines.peers().iter().for_each(|peers| peers.expect_hosts());
         }
+
         self.directory.set_starting(true);
         self.directory.set_strict_ids(self.settings.has_strict_app_ids);
         self.engines.prepare().await;
@@ -110,6 +111,7 @@ impl Node {
         }
         self.schedule_backups()?;
         self.report_folder_role();
+
         let is_node = self.settings.cluster.asks_for_node()
             || self.engines.shared_folder().is_some_and(ClusterFile::exists);
         if is_node { self.engines.durable().map(drop) } else { Ok(()) }
@@ -149,6 +151,7 @@ impl Node {
                 seal.display()
             );
         }
+
         // Other hosts know this port, and a standby connects to the database again and again.
         let held = ports::hold(self.settings.identity.address, self.settings.identity.port.number);
         let trouble = || self.engines.shared()?.missing().filter(|why| !Marker::Standby.is_in(why));
@@ -158,6 +161,7 @@ impl Node {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             () = self.engines.stand_by() => {}

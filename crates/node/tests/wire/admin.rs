@@ -81,6 +81,7 @@ async fn only_operators_routes_need_the_token() {
         assert_ne!(served.status, 403, "{request}");
         assert_eq!(call(&closed, request, Some("right")).await.status, served.status, "{request}");
     }
+
     for request in APPS.lines() {
         assert_ne!(call(&closed, request, None).await.status, 403, "{request}");
     }
@@ -111,6 +112,7 @@ async fn over_grpc_another_apps_instance_is_changed_only_with_the_token_or_by_it
         let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
         workflows.start(start).await.unwrap();
     }
+
     let client = tasks::TaskHubSidecarServiceClient::new(channel(&node).await);
     let router = |app: &str| {
         Some(pb::TaskRouter { target_app_id: Some(app.to_owned()), ..pb::TaskRouter::default() })
@@ -124,6 +126,7 @@ async fn over_grpc_another_apps_instance_is_changed_only_with_the_token_or_by_it
     };
     assert_eq!(pause("other", "wrong").await, Some(Code::PermissionDenied));
     assert_eq!((pause("compat", "").await, pause("other", "right").await), (None, None));
+
     let instance_id = "a".to_owned();
     let name = "go".to_owned();
     let event = pb::RaiseEventRequest { instance_id, name, input: None, router: router("other") };

@@ -96,6 +96,7 @@ impl App {
                 foreign(request, &seen).await
             }
         };
+
         let (port, task) = serve(world, handler).await;
         let (release, _) = watch::channel(true);
         Self { port, protocol: AppProtocol::Grpc, requests, release, task: Some(task) }
@@ -156,6 +157,7 @@ async fn echo(
         *response.status_mut() = ::http::StatusCode::from_u16(status).unwrap();
         response
     };
+
     if path == "/stream" {
         // Echoes the body frame by frame.
         let frames = http_body_util::BodyStream::new(body);
@@ -164,6 +166,7 @@ async fn echo(
         });
         return Response::new(StreamBody::new(frames).boxed_unsync());
     }
+
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let received = Seen {
@@ -214,6 +217,7 @@ async fn foreign(request: Request<Incoming>, seen: &mpsc::Sender<Seen>) -> Respo
     if path == "/shop.Orders/Wait" {
         std::future::pending::<()>().await;
     }
+
     let mut trailers = ::http::HeaderMap::new();
     trailers.insert("grpc-status", ::http::HeaderValue::from_static("0"));
     let frames = [Ok::<_, Infallible>(Frame::data(body)), Ok(Frame::trailers(trailers))];

@@ -92,6 +92,7 @@ async fn attempts_do_not_multiply_where_apps_pass_on_the_trace_and_nothing_else(
     let shop = runtime("shop", Some(shop)).await;
     let web = runtime("web", None).await;
     sidecar_port.set(shop.http).unwrap();
+
     let found = |at: &Node, app: &Node, id| {
         at.host.directory.register(id, "", Arc::clone(app.host.app.as_ref().unwrap()))
     };

@@ -42,6 +42,7 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
         let start = stream::iter([Ok(Frame::data(Bytes::from("start")))]);
         Response::new(StreamBody::new(start.chain(stream::once(end))))
     };
+
     let (port, _task) = serve(&world(), app).await;
     let options = NodeOptions { app: Some((port, AppProtocol::H2c)), ..NodeOptions::default() };
     let node = Node::start(options).await;
@@ -56,6 +57,7 @@ async fn a_broken_body_and_a_failure_in_trailers_count_as_failed() {
         assert_eq!(body::collect(response.into_body(), 100).await.is_err(), end == "break");
     }
     assert_eq!(*failures.0.lock().unwrap(), [false, false, true, true]);
+
     let metrics = node.host.metrics.node().text();
     let counted: String = metrics.lines().filter(|line| line.contains("res_recv_total{")).collect();
     for status in [200, 404, 500, 502] {

@@ -36,6 +36,7 @@ async fn events_reach_an_http_app() {
     let seen = app.next().await;
     assert_eq!((seen.method.as_str(), seen.path.as_str()), ("POST", "/events"));
     assert_eq!(seen.header("content-type"), "application/cloudevents+json");
+
     let event = seen.json();
     assert_eq!(event["data"]["n"], 1);
     assert_eq!(
@@ -47,6 +48,7 @@ async fn events_reach_an_http_app() {
         (Some("orders"), Some("pubsub"))
     );
     assert_eq!(event["tracestate"], "");
+
     let trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-";
     assert!(event["traceparent"].as_str().unwrap().starts_with(trace));
     assert!(seen.header("traceparent").starts_with(trace));
@@ -70,6 +72,7 @@ async fn events_reach_a_grpc_app() {
     publish(node.http, "/v1.0/publish/pubsub/orders", "text/plain", "hello").await;
     let seen = app.next().await;
     assert_eq!((seen.path.as_str(), &*seen.body), ("OnTopicEvent", &b"hello"[..]));
+
     let listed = node.host.metrics.node().text();
     assert!(listed.contains("dapr_component_pubsub_egress_count"));
     Subscriptions::of(&node.host).stop(std::time::Duration::from_secs(10)).await;
@@ -137,6 +140,7 @@ async fn a_stream_receives_events_and_unacknowledged_ones_are_redelivered() {
     first.respond(&event.id, TopicEventResponseStatus::Success).await;
     publish(node.http, "/v1.0/publish/pubsub/orders", "application/json", r#"{"n":2}"#).await;
     let unacknowledged = first.next().await;
+
     // The stream ends with an unacknowledged event, which goes to the next stream.
     drop(first);
     let mut second = Stream::open(&mut client, "orders").await.unwrap();
@@ -149,6 +153,7 @@ async fn a_stream_receives_events_and_unacknowledged_ones_are_redelivered() {
     assert_eq!((again.id.as_str(), &*again.data), (unacknowledged.id.as_str(), &br#"{"n":2}"#[..]));
     second.respond(&again.id, TopicEventResponseStatus::Success).await;
     node.stop.cancel();
+
     // An acknowledgement that was in flight when a stream broke may be lost, so its event may be redelivered. But
     // stopping the server ends the stream.
     let mut repeated = 0;
@@ -195,6 +200,7 @@ async fn a_stream_gets_its_events_in_publish_order() {
         content_type: "text/plain".to_owned(),
         ..Default::default()
     });
+
     let pubsub_name = "pubsub".to_owned();
     let topic = "orders".to_owned();
     let bulk = pb::BulkPublishRequest {

@@ -49,6 +49,7 @@ async fn every_write_encrypts_and_every_read_decrypts_or_fails() {
     call(&node, "POST", "", json!([{ "key": "old", "value": 0 }])).await;
     let store = use_key(&node, "a");
     call(&node, "POST", "", json!([{ "key": "saved", "value": { "n": 1 } }])).await;
+
     let upsert = json!({ "operation": "upsert", "request": { "key": "tx", "value": "2" } });
     let once = json!({ "operations": [upsert], "metadata": { "inboxId": "i" } });
     call(&node, "POST", "/transaction", once.clone()).await;
@@ -63,6 +64,7 @@ async fn every_write_encrypts_and_every_read_decrypts_or_fails() {
         let stored = store.get(&format!("compat||{key}")).await.unwrap().unwrap();
         assert!(stored.data.ends_with(b"||a"), "{stored:?}");
     }
+
     let text = call(&node, "GET", "/text", Value::Null).await;
     assert_eq!((&*text.text(), text.header("content-type")), ("3,4", Some("text/csv")));
     let bulk = call(&node, "POST", "/bulk", json!({ "keys": keys })).await.json();
@@ -82,6 +84,7 @@ async fn every_write_encrypts_and_every_read_decrypts_or_fails() {
         let bulk = call(&node, "POST", "/bulk", json!({ "keys": keys })).await.json();
         assert_eq!((&bulk[0]["data"], bulk[1].get("data")), (&json!(0), None));
         assert!(bulk[1]["error"].as_str().unwrap().starts_with("ERR_STATE_DECRYPT"), "{bulk}");
+
         let store_name = store_name();
         let keys = keys.to_vec();
         let bulk = pb::GetBulkStateRequest { store_name, keys, ..Default::default() };

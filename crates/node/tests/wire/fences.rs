@@ -67,6 +67,7 @@ async fn every_fence_of_an_http_request_must_hold() {
         ] {
             assert_eq!(call(&node, method, &path, &[], &body).status, status, "{path} {body}");
         }
+
         for name in ["If-Fence", "ifFence"] {
             let added = call(&node, "POST", COUNTER, &[(name, fence)], &json!({ "add": 1 }));
             assert_eq!(added.status, status, "{name}: {fence}");
@@ -87,6 +88,7 @@ async fn a_misspelt_fence_is_refused_and_other_metadata_is_not() {
         let saved = call(&node, "POST", STATE, &[], &json!([item(name, value)]));
         assert_eq!(saved.status, status, "{name}");
     }
+
     for name in ["If-Fense", "X-If-Fence", "Fence"] {
         let saved = call(&node, "POST", STATE, &[(name, STALE)], &json!([item("a", "b")]));
         assert_eq!(saved.status, 400, "{name}");
@@ -112,6 +114,7 @@ async fn every_fence_of_a_grpc_request_must_hold() {
         }],
         metadata: metadata(of_request),
     };
+
     for (fence, code) in [(STALE, Some(tonic::Code::FailedPrecondition)), (&*held, None)] {
         let save = pb::SaveStateRequest { store_name: store(), states: vec![item(fence)] };
         let bulk = pb::DeleteBulkStateRequest { store_name: store(), states: vec![item(fence)] };
@@ -121,6 +124,7 @@ async fn every_fence_of_a_grpc_request_must_hold() {
             metadata: metadata(fence),
             ..Default::default()
         };
+
         let results = [
             grpc.save_state(save).await,
             grpc.delete_bulk_state(bulk).await,

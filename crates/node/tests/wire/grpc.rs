@@ -65,12 +65,14 @@ async fn unread_responses_count_against_the_body_memory() {
         key: "large".to_owned(),
         ..pb::GetStateRequest::default()
     };
+
     // With small windows, this client accepts only part of a response that it does not read.
     let windows = 64 * 1024;
     let narrow = endpoint(&node).initial_stream_window_size(windows);
     let narrow = narrow.initial_connection_window_size(windows).connect().await.unwrap();
     let mut other = tonic::client::Grpc::new(narrow);
     other.ready().await.unwrap();
+
     let path = ::http::uri::PathAndQuery::from_static("/dapr.proto.runtime.v1.Dapr/GetState");
     let codec = tonic_prost::ProstCodec::<_, pb::GetStateResponse>::default();
     let unread = other.server_streaming(Request::new(get_request()), path, codec).await.unwrap();
@@ -79,6 +81,7 @@ async fn unread_responses_count_against_the_body_memory() {
         (refused.code(), reason(&refused).as_str()),
         (Code::ResourceExhausted, "ERR_BODY_MEMORY")
     );
+
     drop(unread);
     while client.get_state(get_request()).await.is_err() {
         tokio::task::yield_now().await;
@@ -101,6 +104,7 @@ async fn state() {
     let a = get(&mut client, "a").await;
     assert_eq!((&*a.data, a.etag.is_empty()), (&b"one"[..], false));
     assert_eq!(get(&mut client, "nothing").await, pb::GetStateResponse::default());
+
     let stale = common::StateItem {
         etag: Some(common::Etag { value: "1".to_owned() }),
         options: Some(common::StateOptions {
@@ -113,6 +117,7 @@ async fn state() {
     let refused = save(&mut client, vec![item("c", b"never"), stale.clone()]).await.unwrap_err();
     assert_eq!((refused.code(), reason(&refused).as_str()), (Code::Aborted, "ERR_STATE_SAVE"));
     assert_eq!(get(&mut client, "c").await.data, "");
+
     let bulk = pb::GetBulkStateRequest {
         store_name: "statestore".to_owned(),
         keys: vec!["b".to_owned(), "nothing".to_owned()],
@@ -120,6 +125,7 @@ async fn state() {
     };
     let items = client.get_bulk_state(bulk).await.unwrap().into_inner().items;
     assert_eq!((&*items[0].data, &*items[1].data), (&b"\xff\x00"[..], &b""[..]));
+
     let step = |operation: &str, request| pb::TransactionalStateOperation {
         operation_type: operation.to_owned(),
         request: Some(request),
@@ -135,6 +141,7 @@ async fn state() {
         (get(&mut client, "t").await.data, get(&mut client, "b").await.data),
         ("1".into(), "".into())
     );
+
     let steps = vec![step("upsert", item("t", b"2")), step("upsert", stale)];
     let refused = client.execute_state_transaction(transaction(steps)).await.unwrap_err();
     assert_eq!(refused.code(), Code::Aborted);
@@ -156,6 +163,7 @@ async fn state_with_a_json_content_type_is_validated() {
     let refused = save(&mut client, vec![json(b"{a")]).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert_eq!(get(&mut client, "j").await.data, r#"{"a":1}"#);
+
     let ttl = common::StateItem {
         metadata: BTreeMap::from([("ttlInSeconds".to_owned(), "100".to_owned())]),
         ..item("mortal", b"x")
@@ -179,6 +187,7 @@ async fn refusals_carry_their_reason() {
     let refused = save(&mut client, vec![item("a||b", b"")]).await.unwrap_err();
     assert_eq!(reason(&refused), "DAPR_STATE_ILLEGAL_KEY");
     assert_eq!(refused.message(), "input key/keyPrefix 'a||b' can't contain '||'");
+
     let publish = |pubsub: &str, topic: &str| pb::PublishEventRequest {
         pubsub_name: pubsub.to_owned(),
         topic: topic.to_owned(),
@@ -194,12 +203,14 @@ async fn refusals_carry_their_reason() {
         assert_eq!((refused.code(), reason(&refused).as_str()), (code, expected));
     }
     client.publish_event(publish("scoped", "allowed")).await.unwrap();
+
     let secret = pb::GetSecretRequest {
         store_name: "file".to_owned(),
         key: "redis".to_owned(),
         ..pb::GetSecretRequest::default()
     };
     assert_eq!(client.get_secret(secret).await.unwrap().into_inner().data["password"], "p");
+
     let secret =
         pb::GetSecretRequest { store_name: "no".to_owned(), ..pb::GetSecretRequest::default() };
     assert_eq!(reason(&client.get_secret(secret).await.unwrap_err()), "ERR_SECRET_STORE_NOT_FOUND");
@@ -220,6 +231,7 @@ async fn bulk_publish_requires_unique_entry_ids() {
         entries,
         metadata: BTreeMap::new(),
     };
+
     let response = client.bulk_publish_event(bulk(vec![entry("1"), entry("2")])).await.unwrap();
     assert!(response.into_inner().failed_entries.is_empty());
     let refused = client.bulk_publish_event(bulk(vec![entry("1"), entry("1")])).await.unwrap_err();
@@ -236,6 +248,7 @@ async fn tokens_and_health() {
     let mut request = Request::new(pb::GetMetadataRequest {});
     request.metadata_mut().insert("dapr-api-token", MetadataValue::from_static("right"));
     assert_eq!(client.get_metadata(request).await.unwrap().into_inner().id, "compat");
+
     let health = HealthClient::new(channel(&node).await);
     let mut health = health.send_compressed(CompressionEncoding::Gzip);
     let check = |service: &str| HealthCheckRequest { service: service.to_owned() };
@@ -245,6 +258,7 @@ async fn tokens_and_health() {
         1
     );
     assert_eq!(health.check(check("no")).await.unwrap_err().code(), Code::NotFound);
+
     let mut watch = health.watch(check("")).await.unwrap().into_inner();
     assert_eq!(watch.message().await.unwrap().unwrap().status, 1);
     node.host.health.set_ready(false);
@@ -283,6 +297,7 @@ async fn other_services_are_proxied() {
     assert!(!seen.header("x-bin").is_empty());
     let refused = raw(&node, "/shop.Orders/Place", Some("nobody")).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound);
+
     for unknown in ["/shop.Orders/Place", "/dapr.proto.runtime.v1.Dapr/NoSuchMethod"] {
         let refused = raw(&node, unknown, None).await.unwrap_err();
         assert_eq!((refused.code(), refused.message().is_empty()), (Code::Unimplemented, false));
@@ -311,6 +326,7 @@ async fn every_call_ends_without_a_client_deadline() {
         };
         NodeOptions { settings, app: Some((app.port, app.protocol)), ..NodeOptions::default() }
     };
+
     let over_http = |node: &Node, method: &str| {
         let port = node.http;
         let path = format!("/v1.0/invoke/compat/method/{method}");
@@ -322,6 +338,7 @@ async fn every_call_ends_without_a_client_deadline() {
     let app = App::http(&world(), "").await;
     let node = Node::start(options(&app)).await;
     assert_eq!(over_http(&node, "slow").await, 504);
+
     let message = invoke("slow", Verb::Get, "");
     let late = client(&node).await.invoke_service(message).await.unwrap_err();
     assert_eq!(late.code(), Code::DeadlineExceeded);
@@ -378,6 +395,7 @@ async fn invoke_service_of_an_app_that_speaks_http() {
     assert_eq!(response.metadata().get("x-echo").unwrap(), "yes");
     assert_eq!(response.metadata().get("dapr-http-status").unwrap(), "201");
     assert_eq!(response.into_inner().data.unwrap().value, b"hi");
+
     let seen = app.next().await;
     assert_eq!((seen.method.as_str(), seen.path.as_str()), ("PUT", "/echo?a=1"));
     assert_eq!(seen.header("content-type"), "text/plain");
@@ -385,6 +403,7 @@ async fn invoke_service_of_an_app_that_speaks_http() {
     typed.message.as_mut().unwrap().data.as_mut().unwrap().type_url = "shop.Order".to_owned();
     client.invoke_service(typed).await.unwrap();
     assert_eq!(app.next().await.header("content-type"), "application/x-protobuf");
+
     client.invoke_service(invoke("path?b=2", Verb::Get, "")).await.unwrap();
     assert_eq!(app.next().await.path, "/path?b=2&a=1");
     client.invoke_service(invoke("10%off", Verb::Get, "")).await.unwrap_err();
@@ -392,6 +411,7 @@ async fn invoke_service_of_an_app_that_speaks_http() {
     let refused = raw(&node, "/shop.Orders/Place", Some("compat")).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented);
     assert!(refused.message().contains("speaks HTTP"), "{}", refused.message());
+
     let refused = client.invoke_service(invoke("nowhere", Verb::Get, "")).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound);
     assert_eq!(refused.metadata().get("dapr-http-status").unwrap(), "404");
@@ -415,6 +435,7 @@ async fn invoke_service_of_an_app_that_speaks_grpc() {
         (response.data.unwrap().value, response.content_type),
         (b"hi".to_vec(), "text/plain".to_owned())
     );
+
     let seen = app.next().await;
     assert!(!seen.header("traceparent").is_empty() && !seen.header("grpc-trace-bin").is_empty());
     let mut typed = invoke("do", Verb::Post, "hi");
@@ -446,6 +467,7 @@ async fn reflection_in_both_versions() {
     let response =
         client.server_reflection_info(stream).await.unwrap().into_inner().message().await;
     assert!(format!("{:?}", response.unwrap().unwrap()).contains("dapr.proto.runtime.v1.Dapr"));
+
     let mut client =
         v1alpha::server_reflection_client::ServerReflectionClient::new(channel(&node).await);
     let list = v1alpha::server_reflection_request::MessageRequest::ListServices(String::new());

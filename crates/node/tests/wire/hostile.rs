@@ -61,6 +61,7 @@ async fn heads_too_large_or_broken() {
         let many: Vec<(&str, &str)> = vec![("x-many", "1"); 500];
         let response = send(port, "GET", "/v1.0/healthz", &many, b"").unwrap();
         assert_eq!((response.status, response.code().as_str()), (431, "ERR_HEAD_TOO_LARGE"));
+
         for broken in [
             "GET\r\n\r\n",
             "GET /v1.0/healthz HTTP/9.9\r\n\r\n",
@@ -92,6 +93,7 @@ async fn half_closed_and_half_sent() {
         whole.raw(b"GET /v1.0/healthz HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
         whole.half_close().unwrap();
         assert_eq!(whole.response(false).unwrap().status, 204);
+
         // A truncated body is rejected, even if the part that arrived is valid.
         let mut half = Connection::open(port).unwrap();
         let head = format!("POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n\r\n");
@@ -101,6 +103,7 @@ async fn half_closed_and_half_sent() {
         if let Ok(response) = half.response(false) {
             assert_eq!((response.status, response.code().as_str()), (400, "ERR_BODY_READ"));
         }
+
         // A truncated head is ignored.
         let mut head = Connection::open(port).unwrap();
         head.raw(b"GET /v1.0/heal").unwrap();
@@ -123,6 +126,7 @@ async fn one_connection_after_all_kinds_of_requests() {
             let response = connection.request("DELETE", "/v1.0/state/statestore/a", two, b"").unwrap();
             assert_eq!((response.status, response.code().as_str()), (400, "ERR_MALFORMED_REQUEST"));
         }
+
         // Pipelined requests get their responses in order.
         connection
             .raw(b"GET /v1.0/healthz HTTP/1.1\r\nhost: x\r\n\r\nGET /nowhere HTTP/1.1\r\nhost: x\r\n\r\n")

@@ -53,6 +53,7 @@ impl SniResolver for Resolver {
                 Some(SniTarget::Authority { tls, authority: self.authority.clone() })
             });
         }
+
         let named = |workload: &&Arc<Workload>| {
             let identity = workload.identity();
             Identity::server_name(identity.namespace(), identity.app_id()) == name
@@ -96,6 +97,7 @@ impl Hosts {
         let seal = SealKey::new().unwrap();
         let authority = Authority::new(space, seal, AuthoritySettings::default());
         authority.init("public").await.unwrap();
+
         let directory = Directory::new();
         let mut apps = Vec::new();
         let mut registrations = Vec::new();
@@ -110,6 +112,7 @@ impl Hosts {
             }
             registrations.push(directory.register(name, "", channel));
         }
+
         let resolver = Arc::new(Resolver { apps, authority: authority.clone() });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -153,6 +156,7 @@ impl Hosts {
             credentials,
             self.world.clone(),
         );
+
         front.set_peer_instances(vec![PeerInstance {
             app_id: callee.to_owned(),
             namespace: "default".to_owned(),
@@ -160,6 +164,7 @@ impl Hosts {
             weight: 1,
             zone: None,
         }]);
+
         let target = front.resolve(callee, "default")?;
         let who = by(caller);
         let path = CanonicalPath::parse(path)?;
@@ -249,6 +254,7 @@ async fn the_access_list_checks_the_authenticated_caller() {
         let error = hosts.call(caller, "b", path).await.unwrap_err();
         assert_eq!(error.kind(), outrigger_kernel::Kind::Forbidden, "{caller} {path}: {error}");
     }
+
     // The host has no such app. Nothing was sent, so another instance can be tried.
     let error = hosts.call("a", "missing", "/path").await.unwrap_err();
     assert!(matches!(error, CallError::Tls { .. }) && error.nothing_sent(), "{error}");
@@ -262,6 +268,7 @@ async fn a_host_reports_its_apps_protocol_and_its_clock() {
     let here = SimWorld::new(7);
     let there = SimWorld::new(8);
     there.jump_wall(-90_000);
+
     let app = App::http(&(there.clone() as Arc<dyn World>), "[]").await;
     let hosts = Hosts::new(&there, &app).await;
     let credentials = Arc::new(TestCredentials(hosts.workload("c").await));
@@ -287,15 +294,18 @@ async fn forged_headers_change_neither_identity_nor_access_checks() {
         ("a", "/path/../closed", &[], "invalid"),
         ("a", "/path", &[("outrigger-peer-due", "never")], "invalid"),
     ];
+
     for (caller, path, more, verdict) in forgeries {
         let headers: Vec<_> = more.iter().copied().chain([callee]).collect();
         let response = hosts.raw(caller, "b", request(path, &headers, body::empty())).await;
         assert!(refused(&response).starts_with(verdict), "{caller} {path} {more:?}: {response:?}");
         assert!(refused(&response).ends_with("unseen"));
     }
+
     // A connection is for one app.
     let response = hosts.raw("a", "other", request("/closed", &[callee], body::empty())).await;
     assert!(refused(&response).starts_with("invalid"), "{response:?}");
+
     // The app's own runtime sets the caller headers.
     let headers = [
         callee,
@@ -305,6 +315,7 @@ async fn forged_headers_change_neither_identity_nor_access_checks() {
     ];
     let response = hosts.raw("a", "b", request("/path", &headers, body::empty())).await;
     assert_eq!((response.status().as_u16(), refused(&response)), (200, ""));
+
     let seen = app.next().await;
     assert_eq!(seen.header("dapr-caller-app-id"), "a");
     assert_eq!(seen.header("dapr-caller-namespace"), "default");
@@ -330,6 +341,7 @@ async fn a_grpc_invocation_is_checked_by_the_method_in_its_message() {
         framed.extend(content);
         framed
     };
+
     let headers = [
         ("outrigger-peer-callee", "default/b"),
         ("outrigger-peer-operation", "%2Fopen"),
@@ -345,6 +357,7 @@ async fn a_grpc_invocation_is_checked_by_the_method_in_its_message() {
     assert_eq!(send(message("open")).await, "");
     assert_eq!(send(message("closed")).await, "forbidden");
     assert_eq!(send(message("open/../closed")).await, "invalid");
+
     let mut compressed = message("open");
     compressed[0] = 1;
     let short = message("open")[..4].to_vec();
@@ -372,6 +385,7 @@ async fn the_authority_enrols_only_callers_with_a_token() {
         let read = response.into_body().collect().await.unwrap().to_bytes();
         (status, EnrolAnswer::decode(read).unwrap_or_default())
     };
+
     let key = KeyRequest::new().unwrap();
     let enrolment = EnrolRequest {
         secret: token.secret().to_vec(),
@@ -383,6 +397,7 @@ async fn the_authority_enrols_only_callers_with_a_token() {
     let without = EnrolRequest { secret: Vec::new(), ..enrolment.clone() };
     let reply = send(guessed.encode_to_vec(), ENROL_PATH).await;
     assert_eq!((reply.0, reply.1.code.as_str()), (403, "ERR_IDENTITY_TOKEN_UNKNOWN"));
+
     let reply = send(without.encode_to_vec(), ENROL_PATH).await;
     assert_eq!((reply.0, reply.1.code.as_str()), (403, "ERR_IDENTITY_NO_PROOF"));
     assert_eq!(send(b"\xff\xff\xff".to_vec(), ENROL_PATH).await.0, 400);
@@ -407,6 +422,7 @@ async fn the_certificate_of_a_named_host_is_not_for_calls() {
         namespace: namespace.to_owned(),
         app_id: app_id.to_owned(),
     };
+
     let answer = hosts.authority.enrol(&request, None).await.unwrap();
     let named = Workload::new(key.answered(answer, namespace, app_id).unwrap(), world.clone());
     for (caller, is_served) in [(hosts.workload("a").await, true), (named.unwrap(), false)] {

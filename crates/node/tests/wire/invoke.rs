@@ -51,6 +51,7 @@ async fn headers_towards_the_app() {
         app_token: Some("theirs"),
         ..NodeOptions::default()
     };
+
     let node = Node::start(options).await;
     let traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let headers = vec![
@@ -63,9 +64,11 @@ async fn headers_towards_the_app() {
         ("x-public", "2".to_owned()),
         ("dapr-caller-app-id", "somebody-else".to_owned()),
     ];
+
     let response =
         call_api(node.http, "POST", "/v1.0/invoke/compat/method/echo?a=1", headers, "hello").await;
     assert_eq!((response.status, response.text().as_str()), (201, "hello"));
+
     let returned = response.header("traceparent").unwrap();
     assert!(returned.starts_with("00-4bf92f3577b34da6a3ce929d0e0e4736-"), "{returned}");
     let seen = app.next().await;
@@ -75,6 +78,7 @@ async fn headers_towards_the_app() {
     assert_eq!(seen.header("dapr-callee-app-id"), "compat");
     assert_eq!((seen.header("x-private"), seen.header("x-public")), ("", "2"));
     assert_eq!((seen.header("tracestate"), seen.header("baggage")), ("vendor=1", "user=7"));
+
     let parent = seen.header("traceparent");
     assert!(parent.starts_with("00-4bf92f3577b34da6a3ce929d0e0e4736-") && parent.ends_with("-01"));
     assert_ne!(parent, traceparent, "the app's parent is our span, not our caller's");
@@ -97,6 +101,7 @@ async fn the_spans_of_a_call_last_to_the_end_of_its_response() {
     let trace = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     write!(caller, "GET /v1.0/invoke/compat/method/report HTTP/1.1\r\nhost: x\r\n{trace}\r\n\r\n")
         .unwrap();
+
     let is_call = |socket: &TcpStream| {
         BufReader::new(socket).lines().next().is_some_and(|line| line.unwrap().contains("/report"))
     };
@@ -104,6 +109,7 @@ async fn the_spans_of_a_call_last_to_the_end_of_its_response() {
     callee.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n").unwrap();
     assert!(caller.read(&mut [0; 1024]).unwrap() > 0);
     assert_eq!(node.spans.0.lock().unwrap().len(), 0);
+
     drop(callee);
     drop(caller.read_to_end(&mut Vec::new()));
     while node.spans.0.lock().unwrap().len() < 2 {
@@ -125,6 +131,7 @@ async fn the_target_by_header_and_by_basic_authentication() {
     let basic = vec![("authorization", basic)];
     assert_eq!(call_api(node.http, "GET", "/path", basic, "").await.text(), "/path");
     assert_eq!(app.next().await.header("authorization"), "");
+
     // The client's own Basic credentials do not name a target.
     let own = vec![("authorization", format!("Basic {}", STANDARD.encode("user:secret")))];
     assert_eq!(call_api(node.http, "GET", "/path", own, "").await.status, 404);
@@ -168,6 +175,7 @@ async fn bodies_stream_both_ways() {
     let app = App::http(&world(), "").await;
     let node = Node::start(NodeOptions { app: of(&app), ..NodeOptions::default() }).await;
     let port = node.http;
+
     // The app echoes the body as it arrives. The first chunk comes back before the second is sent, and the total
     // exceeds any buffer on the way.
     tokio::task::spawn_blocking(move || {
@@ -181,6 +189,7 @@ async fn bodies_stream_both_ways() {
             line.clear();
             assert_ne!(reading.read_line(&mut line).unwrap(), 0, "the answer ended early");
         }
+
         let received = std::thread::scope(|threads| {
             let writer = threads.spawn(move || {
                 let piece = vec![b'x'; 1 << 20];
@@ -191,6 +200,7 @@ async fn bodies_stream_both_ways() {
                 }
                 writing.write_all(b"0\r\n\r\n").unwrap();
             });
+
             let mut received = 0_usize;
             let mut buffer = vec![0; 1 << 16];
             while received < 32 << 20 {
@@ -215,6 +225,7 @@ async fn an_app_that_speaks_grpc() {
         call_api(node.http, "PUT", "/v1.0/invoke/compat/method/do?q=1", headers, "hi").await;
     assert_eq!((response.status, response.text().as_str()), (200, "hi"));
     assert_eq!(response.header("content-type"), Some("text/plain"));
+
     let seen = app.next().await;
     assert_eq!((seen.path.as_str(), &*seen.body), ("do", &b"hi"[..]));
     assert_eq!((seen.header("dapr-caller-app-id"), seen.header("x-mine")), ("compat", "1"));
@@ -234,6 +245,7 @@ async fn access_lists_and_health_refuse() {
     channel.set_access(Some(Arc::new(AccessList::new(Some(Action::Deny), Vec::new()))));
     let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
     assert_eq!((response.status, response.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
+
     // A policy names its caller in full; an app without a namespace is in "default".
     let operation =
         Operation { name: "/teapot".to_owned(), verbs: Vec::new(), action: Action::Deny };
@@ -247,9 +259,11 @@ async fn access_lists_and_health_refuse() {
         operations: vec![operation],
     };
     channel.set_access(Some(Arc::new(AccessList::new(None, vec![policy]))));
+
     let response =
         call_api(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
     assert_eq!((response.status, response.code().as_str()), (403, "ERR_DIRECT_INVOKE"));
+
     let response = call_api(node.http, "GET", "/v1.0/invoke/compat/method/path", vec![], "").await;
     assert_eq!(response.status, 200);
     channel.set_access(None);
@@ -304,9 +318,11 @@ async fn policy_activations_are_counted() {
     components.calls = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(policy, 100)));
     components.left_out.insert(("bindings.wasm".into(), "tick".into()), "it is unknown".into());
     node.host.use_components(Arc::new(components));
+
     let response =
         call_api(node.http, "GET", "/v1.0/invoke/compat/method/teapot", vec![], "").await;
     assert_eq!(response.status, 418);
+
     let text = node.host.metrics.node().text();
     let labels = "app_id=\"compat\",namespace=\"\",flow_direction=\"outbound\",name=\"rules\",policy=\"retry\",status=\"\",target=\"app_compat\"";
     for line in [
@@ -337,6 +353,7 @@ async fn a_rate_limited_call_gets_retry_after() {
     under(limited.clone());
     let call = || call_api(node.http, "GET", "/v1.0/invoke/compat/method/echo", vec![], "");
     assert_eq!(call().await.status, 201);
+
     let refused = call().await;
     assert_eq!((refused.status, refused.code().as_str()), (429, "ERR_DIRECT_INVOKE"));
     assert_eq!(refused.header("ratelimit-policy"), Some("\"compat\";q=1;w=3600"));
@@ -344,6 +361,7 @@ async fn a_rate_limited_call_gets_retry_after() {
         refused.header("ratelimit").is_some_and(|value| value.starts_with("\"compat\";r=0;t="))
     );
     assert!(refused.header("retry-after").is_some_and(|value| value.parse::<u64>().is_ok()));
+
     // Reloading the policy, even with other changes, does not reset the rate limit.
     under(Policy { timeout: Some(Duration::from_secs(5)), ..limited });
     assert_eq!(call().await.status, 429);
@@ -359,6 +377,7 @@ async fn a_call_waits_for_an_app_that_is_restarting() {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = reserved.local_addr().unwrap();
     drop(reserved);
+
     let app = Some((address.port(), outrigger_calls::AppProtocol::Http));
     let node = Node::start(NodeOptions { app, ..NodeOptions::default() }).await;
     let calling = call_api(node.http, "POST", "/v1.0/invoke/compat/method/echo", vec![], "hello");
@@ -390,6 +409,7 @@ async fn a_caller_that_does_not_read_its_response_times_out() {
     let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http)).await.unwrap();
     let io = hyper_util::rt::TokioIo::new(socket);
     let spawner = hyper_util::rt::TokioExecutor::new();
+
     // The connection is alive and answers pings; only the stream's window is never opened again.
     let (mut caller, connection) =
         hyper::client::conn::http2::handshake(spawner, io).await.unwrap();
@@ -399,6 +419,7 @@ async fn a_caller_that_does_not_read_its_response_times_out() {
     let request = ::http::Request::get(uri).body(body).unwrap();
     let response = caller.send_request(request).await.unwrap();
     assert_eq!(response.status(), 200);
+
     let channel = node.host.app.clone().unwrap();
     assert_eq!(channel.calls(), 1);
     while channel.calls() > 0 {

@@ -68,6 +68,7 @@ impl Provider {
                 let basic = request.headers().contains_key("authorization");
                 let body = request.into_body().collect().await.unwrap().to_bytes();
                 seen.lock().unwrap().push(format!("{path} {}", String::from_utf8_lossy(&body)));
+
                 let (status, response) = match &*path {
                     "/.well-known/openid-configuration" => {
                         let issuer = format!("http://{host}");
@@ -126,9 +127,11 @@ async fn bearer_admits_only_tokens_of_the_issuer() {
     let good = claims(&issuer, "shop", 4_000_000_000);
     let response = call_api(node.http, STATE, &signer.sign(&good)).await;
     assert_eq!((response.status, response.code()), (503, "ERR_MIDDLEWARE_PROVIDER".to_owned()));
+
     *provider.keys.lock().unwrap() = signer.public();
     set_pipelines(&node, build_pipeline(&node, "bearer", &settings), None);
     assert_eq!(call_api(node.http, STATE, &signer.sign(&good)).await.status, 204);
+
     for bad in [
         claims("http://other", "shop", 4_000_000_000),
         claims(&issuer, "other", 4_000_000_000),
@@ -145,6 +148,7 @@ async fn bearer_admits_only_tokens_of_the_issuer() {
     for token in ["", "Basic YTpi", "Bearer x", "Bearer eyJhbGciOiJub25lIn0.e30."] {
         assert_eq!(call_api(node.http, STATE, token).await.status, 401, "{token}");
     }
+
     // Probes need no token.
     assert_eq!(call_api(node.http, "/v1.0/healthz", "").await.status, 204);
     // The issuer rotates its key.
@@ -174,6 +178,7 @@ async fn the_app_pipeline_adds_tokens_and_filters_calls() {
         assert_eq!(call_api(node.http, "/v1.0/invoke/compat/method/path", "").await.status, 200);
         assert_eq!(app.next().await.header("x-token"), "Bearer t");
     }
+
     let form = "/token grant_type=client_credentials&scope=a%20b";
     let expected = [form.to_owned(), format!("{form}&client_id=id&client_secret=s%26t")];
     assert_eq!(*provider.requests.lock().unwrap(), expected, "once, and kept");
@@ -190,6 +195,7 @@ async fn a_token_without_expiry_is_refused_or_listed() {
     let node = Node::start(NodeOptions::default()).await;
     let signer = Signer::new("first");
     *provider.keys.lock().unwrap() = signer.public();
+
     let issuer = provider.url("");
     let expiring = signer.sign(&json!({ "iss": issuer, "aud": "shop", "exp": 4_000_000_000_u64 }));
     let eternal = signer.sign(&json!({ "iss": issuer, "aud": "shop" }));

@@ -82,6 +82,7 @@ impl Node {
                 ..settings.app
             };
         }
+
         let registration =
             app.as_ref().map(|channel| directory.register(app_id, "", Arc::clone(channel)));
         let metrics = Metrics::new(None, "0.0.0-test");
@@ -105,10 +106,12 @@ impl Node {
             on_shutdown: Box::new(move |how| seen.lock().unwrap().push(how)),
         });
         host.use_components(Arc::new(components(app_id, &world)));
+
         let space = Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world));
         SchemasBlock.open(&host, &space);
         host.health.set_outbound_ready(true);
         host.health.set_ready(true);
+
         let stop = CancellationToken::new();
         let (http_port, http_listener) = listen().await;
         let (grpc_port, grpc_listener) = listen().await;
@@ -177,6 +180,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
         };
         (name.to_owned(), Arc::new(component))
     };
+
     let pubsub = |name: &str, scopes: TopicScopes| {
         let component = PubsubComponent {
             app: StorageName::default(),
@@ -193,6 +197,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
         };
         (name.to_owned(), Arc::new(component))
     };
+
     let allowed = BTreeMap::from([(app_id.to_owned(), BTreeSet::from(["allowed".to_owned()]))]);
     let scoped = TopicScopes {
         publishing: allowed.clone(),
@@ -218,9 +223,11 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
     for (name, store) in [state("statestore"), state("memory")] {
         components.insert(name, store);
     }
+
     for (name, broker) in [pubsub("pubsub", TopicScopes::default()), pubsub("scoped", scoped)] {
         components.insert(name, broker);
     }
+
     let env = Arc::new(EnvSecrets::new(variables, "")) as Arc<_>;
     for (name, store) in [secret("secrets", env), secret("file", Arc::new(file.unwrap()) as Arc<_>)]
     {

@@ -34,10 +34,12 @@ async fn breakers_of_apps_and_components_can_be_forced_open() {
         outbox: None,
         outbound: ComponentPolicy::new(broken.clone()),
     };
+
     let mut components = Components::clone(&before);
     components.insert("statestore".to_owned(), Arc::new(store));
     components.calls = CallPolicies::new(BTreeMap::new(), Some(CallPolicy::new(broken, 100)));
     node.host.use_components(Arc::new(components));
+
     let make = |target: &str, verb: &str| {
         let path = format!("/v1.0-alpha1/policies/{target}/{verb}");
         async move { call_api(node.http, "POST", &path).await }
@@ -54,6 +56,7 @@ async fn breakers_of_apps_and_components_can_be_forced_open() {
         assert_eq!(make(target, "auto").await.status, 200);
         assert_eq!(call_api(node.http, "GET", path).await.status, ok_status);
     }
+
     // A mistyped name, a component without policies, and a part that a component does not have.
     for (target, verb) in [("compta", "open"), ("secrets", "open"), ("statestore", "clear-cache")] {
         let refused = make(target, verb).await;

@@ -79,6 +79,7 @@ async fn node(
     let mut components = Components::clone(&node.host.components.load_full());
     let store = components.of::<StateComponent>()["statestore"].store.clone();
     let AnyStore::Embedded(embedded) = store else { panic!("not embedded") };
+
     let elsewhere = Space::new(Memory::new(Arc::clone(&node.world)), Arc::clone(&node.world));
     let space = if external == External::Topic { elsewhere } else { embedded.space().clone() };
     let open = |space: &Space, name| Broker::open(space.clone(), name, BrokerSettings::default());
@@ -89,6 +90,7 @@ async fn node(
     } else {
         None
     };
+
     let pubsub = outrigger_events::api::PubsubComponent {
         app: StorageName::default(),
         name: "pubsub".into(),
@@ -102,6 +104,7 @@ async fn node(
         streams: Default::default(),
         deduplication_window: Duration::from_secs(60),
     };
+
     let mut store = AnyStore::Embedded(embedded.clone());
     let mut publisher = None;
     let encryption = Encryption {
@@ -123,6 +126,7 @@ async fn node(
         ));
         store = AnyStore::External(outside);
     }
+
     let state = StateComponent {
         name: "statestore".into(),
         prefix: components.of::<StateComponent>()["statestore"].prefix.clone(),
@@ -135,6 +139,7 @@ async fn node(
     components.insert("pubsub".to_owned(), Arc::new(pubsub));
     components.insert("statestore".to_owned(), Arc::new(state));
     node.host.use_components(Arc::new(components));
+
     let (sender, receiver) = mpsc::channel(16);
     let options = SubscribeOptions::new("orders", "g");
     let handle = broker.subscribe(options, Arc::new(Events(sender))).await.unwrap();
@@ -198,6 +203,7 @@ async fn publishes(external: External, is_encrypted: bool) {
     let given = json!({ "outbox.cloudevent.app": "a", "orderId": "7", "data": "d", "id": "i" });
     let set = upsert(json!({ "key": "a", "value": "2", "metadata": given }));
     assert_eq!(transact(&node, json!([set])).await.status, 204);
+
     let event = events.recv().await.unwrap();
     assert_eq!(
         [&event["outbox.cloudevent.app"], &event["orderId"], &event["data"]],

@@ -52,12 +52,15 @@ async fn origins() {
         ("access-control-request-method", "POST"),
         ("access-control-request-headers", "content-type"),
     ];
+
     let response = call_api(node.http, "OPTIONS", "/v1.0/state/statestore", PREFLIGHT).await;
     assert_eq!((response.status, allow(&response).as_deref()), (200, Some("https://good.example")));
     assert_eq!(response.header("access-control-allow-headers"), Some("content-type"));
+
     let good: Headers = &[("origin", "https://good.example")];
     let response = call_api(node.http, "GET", "/v1.0/healthz", good).await;
     assert!(allow(&response).is_some());
+
     // Without this header, a script cannot read others such as ETag.
     assert_eq!(response.header("access-control-expose-headers"), Some("*"));
     let bad: Headers = &[("origin", "https://bad.example")];
@@ -83,6 +86,7 @@ async fn api_allow_and_deny_lists() {
     assert_eq!(call_api(node.http, "GET", "/v1.0/metadata", &[]).await.status, 404);
     assert_eq!(call_api(node.http, "POST", "/v1.0/publish/pubsub/a", &[]).await.status, 404);
     assert_eq!(call_api(node.http, "GET", "/v1.0/healthz", &[]).await.status, 204);
+
     // If invocation is not allowed, the app id header does not enable it.
     for path in ["/v1.0/metadata", "/anything"] {
         let response = call_api(node.http, "GET", path, &[("dapr-app-id", "compat")]).await;
@@ -126,6 +130,7 @@ async fn metrics_count_requests_operations_and_errors() {
     let port = listener.local_addr().unwrap().port();
     let serving = serve_metrics(Arc::clone(&node.host), listener, node.stop.clone());
     let _task = node.world.spawn("metrics", serving);
+
     // A client that connects and sends nothing blocks no other.
     let silent = (0..100).map(|_| std::net::TcpStream::connect(("127.0.0.1", port)).unwrap());
     let _silent: Vec<_> = silent.collect();
@@ -169,6 +174,7 @@ async fn a_drain_lets_requests_finish() {
     };
     let request = tokio::task::spawn_blocking(request);
     assert_eq!(app.next().await.path, "/slow");
+
     stop.cancel();
     app.release.send_replace(true);
     assert_eq!(request.await.unwrap(), "at last");
@@ -212,12 +218,14 @@ async fn a_body_is_read_however_it_is_split() {
                 assert_eq!(connection.response(false).unwrap().status, 204, "{pieces:?}");
             }
         };
+
         let whole = [sized.as_bytes(), item].concat();
         for round in 1..item.len() {
             exchange(&[sized.as_bytes(), &item[..round], &item[round..]], 1);
             exchange(&[&whole[..round], &whole[round..]], 1);
         }
         exchange(&[&whole.repeat(20)], 20);
+
         let chunked = [head("transfer-encoding: chunked").as_bytes(), b"17\r\n", item].concat();
         exchange(&[&chunked, b"\r\n", b"0\r\n\r\n"], 1);
         exchange(&[&[&chunked[..], b"\r\n0\r\n\r\n"].concat().repeat(20)], 20);

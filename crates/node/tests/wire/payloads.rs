@@ -40,6 +40,7 @@ async fn values_are_as_large_as_the_limit_allows() {
     let saved =
         call_api(&node, "POST", "/v1.0/state/statestore", JSON, format!("[{}]", item(""))).await;
     assert_eq!(saved.status, 204, "{}", saved.text());
+
     let read = call_api(&node, "GET", "/v1.0/state/statestore/a", &[], "").await;
     assert!(read.body == text.as_bytes() && read.header("metadata.ttlexpiretime").is_some());
     let etag = read.header("etag").unwrap().to_owned();
@@ -49,6 +50,7 @@ async fn values_are_as_large_as_the_limit_allows() {
     let transact = "/v1.0/state/statestore/transaction";
     assert_eq!(call_api(&node, "POST", transact, JSON, steps(&etag)).await.status, 204);
     assert_eq!(call_api(&node, "POST", transact, JSON, steps(&etag)).await.status, 409);
+
     let bulk =
         call_api(&node, "POST", "/v1.0/state/statestore/bulk", JSON, r#"{"keys":["a","b"]}"#);
     assert!(bulk.await.body.len() > text.len());
@@ -72,6 +74,7 @@ async fn an_event_arrives_with_all_its_attributes() {
         Node::start(NodeOptions { app: Some((app.port, app.protocol)), ..NodeOptions::default() })
             .await;
     Subscriptions::of(&node.host).start(Vec::new(), node.host.components.load_full(), None).await;
+
     let path = "/v1.0/publish/pubsub/orders";
     let binary = &[
         ("content-type", "application/vnd.order+json"),
@@ -87,6 +90,7 @@ async fn an_event_arrives_with_all_its_attributes() {
         ("traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"),
     ];
     assert_eq!(call_api(&node, "POST", path, binary, "\u{feff}{\"n\":1}").await.status, 204);
+
     let seen = app.next().await;
     let event = seen.json();
     for (name, value) in [

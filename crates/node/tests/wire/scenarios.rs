@@ -23,6 +23,7 @@ async fn play(file: &str) {
         });
         played.collect::<Vec<String>>()
     });
+
     let differences = differences.await.unwrap();
     assert!(
         differences.is_empty(),

@@ -42,10 +42,12 @@ async fn node() -> (Node, mpsc::Receiver<Value>, SubscriptionHandle) {
     let AnyBroker::Embedded(broker) = &components.of::<PubsubComponent>()["pubsub"].broker else {
         panic!()
     };
+
     let (sender, mut receiver) = mpsc::channel(16);
     let dead_letter_topic = Some("dead".to_owned());
     let options = SubscribeOptions { dead_letter_topic, ..SubscribeOptions::new("orders", "g") };
     let handle = broker.subscribe(options, Arc::new(Picky(sender))).await.unwrap();
+
     for id in 1..=2 {
         let event =
             json!({ "id": "e", "data": { "id": id }, "datacontenttype": "application/json" });
@@ -72,10 +74,12 @@ async fn dead_letters_are_listed_edited_and_redriven() {
         }
         node.world.sleep(Duration::from_millis(20)).await;
     };
+
     assert_eq!(
         (&letters[0]["reason"], &letters[0]["cause"]),
         (&json!("no good"), &json!("dropped"))
     );
+
     let id = letters[0]["id"].as_str().unwrap();
     let one =
         call_api(&node, "GET", &format!("dead-letters/pubsub/dead?id={id}"), Value::Null).await;
@@ -86,6 +90,7 @@ async fn dead_letters_are_listed_edited_and_redriven() {
     for wrong in [json!({}), json!({ "all": true, "data": 1 }), json!({ "rate": 0, "all": true })] {
         assert_eq!(redrive(wrong.clone()).await.status, 400, "{wrong}");
     }
+
     let edited = json!({ "ids": [id], "data": { "good": true } });
     assert_eq!(redrive(edited.clone()).await.json()["redriven"], 1);
     assert_eq!(events.recv().await.unwrap(), json!({ "good": true }));
@@ -123,6 +128,7 @@ async fn topics_are_listed_and_groups_are_repositioned() {
         .filter_map(|one| one["topic"].as_str())
         .collect();
     assert!(topics.contains(&"orders"), "{listed}");
+
     let one = call_api(&node, "GET", "topics/pubsub/orders", Value::Null).await.json();
     assert_eq!((&one["published"], &one["groups"][0]["group"]), (&json!(2), &json!("g")));
     let replay = async |body| call_api(&node, "POST", "topics/pubsub/orders/replay", body).await;
@@ -130,6 +136,7 @@ async fn topics_are_listed_and_groups_are_repositioned() {
     assert_eq!((set.status, &set.json()["offset"]), (200, &json!(2)));
     assert_eq!(replay(json!({ "group": "g" })).await.status, 400);
     assert_eq!(replay(json!({ "group": "none", "offset": 1 })).await.status, 404);
+
     // The app may not inspect a topic that it may not subscribe to.
     let scoped = call_api(&node, "GET", "topics/scoped/secret", Value::Null).await;
     assert_eq!((scoped.status, &*scoped.code()), (403, "ERR_PUBSUB_FORBIDDEN"));
@@ -144,6 +151,7 @@ async fn events_are_pulled_and_settled() {
     };
     let none = call_api("receive", json!({ "waitInSeconds": 0 })).await;
     assert_eq!((none.status, none.json()), (200, json!({ "events": [] })));
+
     let port = node.http;
     let publish = move || send(port, "POST", "/v1.0/publish/pubsub/work", &[], b"7").unwrap();
     assert_eq!(tokio::task::spawn_blocking(publish).await.unwrap().status, 204);
@@ -152,12 +160,14 @@ async fn events_are_pulled_and_settled() {
     assert_eq!((&event["message"]["data"], &event["attempt"]), (&json!("7"), &json!(1)), "{first}");
     let extended = call_api("extend", json!({ "receipts": [event["receipt"]] })).await.json();
     assert_eq!(extended, json!({ "done": 1, "unknown": [] }));
+
     let failed = json!({ "receipts": [event["receipt"], "x"], "status": "RETRY" });
     assert_eq!(call_api("settle", failed).await.json(), json!({ "done": 1, "unknown": ["x"] }));
     let again = call_api("receive", json!({})).await.json();
     assert_eq!(again["events"][0]["attempt"], 2, "{again}");
     let done = json!({ "receipts": [again["events"][0]["receipt"]], "status": "SUCCESS" });
     assert_eq!(call_api("settle", done).await.json()["done"], 1);
+
     for (verb, wrong) in [
         ("receive", json!({ "max": 0 })),
         ("receive", json!({ "leaseInSeconds": -1 })),
@@ -200,6 +210,7 @@ async fn a_transaction_with_a_known_inbox_id_is_not_repeated() {
         let response = tokio::task::spawn_blocking(sent).await.unwrap();
         (response.status, response.header("outrigger-already-done").map(str::to_owned))
     };
+
     let read = async |key: &'static str| {
         let port = node.http;
         let path = format!("/v1.0/state/statestore/{key}");

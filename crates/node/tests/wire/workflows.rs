@@ -30,6 +30,7 @@ async fn a_wrong_or_repeated_response_is_refused_and_writes_no_history() {
         node.host.part().get_or_init(|| Workflows::new(space, &StorageName::from_text("compat")));
     let start = Start { id: "a".to_owned(), name: "order".to_owned(), ..Start::default() };
     workflows.start(start).await.unwrap();
+
     let mut client = Client::new(channel(&node).await);
     let work = client.get_work_items(pb::GetWorkItemsRequest::default()).await;
     let mut work = work.unwrap().into_inner();
@@ -122,6 +123,7 @@ impl Worker {
         let charge = pb::ScheduleTaskAction { name: "charge".to_owned(), ..Default::default() };
         let turn = self.turn(0, WorkflowActionType::ScheduleTask(charge));
         tokio::join!(client.start_instance(start), turn).0.unwrap();
+
         let request = self.activity().await;
         let workflow_status = pb::OrchestrationStatus::Completed.into();
         let end = pb::CompleteWorkflowAction { workflow_status, ..Default::default() };
@@ -144,6 +146,7 @@ async fn a_workflow_continues_the_trace_in_its_start_request_and_is_counted() {
         let given = pb::TraceContext { trace_parent, span_id, trace_state: Some("a=b".to_owned()) };
         let (request, state) = Worker::connect(&node).await.order(Some(given)).await;
         assert_eq!(state.version.as_deref(), Some("v2"));
+
         // The end is recorded after its commit, and closing waits for that.
         Workflows::of(&node.host).unwrap().close().await;
         let mut parent = TraceContext::parse(&whole).unwrap();
@@ -156,11 +159,13 @@ async fn a_workflow_continues_the_trace_in_its_start_request_and_is_counted() {
             );
             parent = span.context;
         }
+
         let passed = request.parent_trace_context.unwrap();
         assert_eq!(
             (passed.trace_parent, passed.trace_state.unwrap()),
             (parent.to_string(), "a=b".into())
         );
+
         let text = node.host.metrics.node().text();
         for (family, labels, count) in [
             ("operation_count", r#"operation="create_workflow",status="success""#, 1),
@@ -208,6 +213,7 @@ async fn metadata_counts_the_work_of_workers_as_actors() {
             .collect::<Vec<_>>()
     };
     assert_eq!(counts(), [""; 0]);
+
     let mut worker = Worker::connect(&node).await;
     assert_eq!(counts(), ["workflow 0", "activity 0", "retentioner 0"]);
     let start = pb::CreateInstanceRequest { name: "order".to_owned(), ..Default::default() };

@@ -66,6 +66,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
     if args.sole_owner {
         removal.assume_sole_owner();
     }
+
     if args.delete_outbox {
         removal.include_outboxes().await.map_err(store_failed)?;
     } else {
@@ -76,6 +77,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
             ));
         }
     }
+
     let datasets = removal.list().await.map_err(store_failed)?;
     if datasets.is_empty() {
         return Err(Failure::new(
@@ -85,6 +87,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
         )
         .help("name an app outside the default namespace as NAMESPACE/ID"));
     }
+
     let rows = datasets.iter().map(|((fate, dataset), extent)| {
         let action = match fate {
             Fate::Deleted => "delete",
@@ -97,6 +100,7 @@ async fn delete(args: &DeleteArgs, store: &Space, context: &Context) -> Outcome 
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
+
     args.common.data.check_stopped(&removal.space(), |running| running == app, context).await?;
     check_confirmed(
         args.yes,

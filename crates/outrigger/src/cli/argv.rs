@@ -13,6 +13,7 @@ pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsSt
     if name == ProgramName::Daprd {
         line.push("sidecar".into());
     }
+
     let mut takes_runtime_flags = name == ProgramName::Daprd;
     let mut has_separator = false;
     for word in words.by_ref() {
@@ -25,6 +26,7 @@ pub(super) fn normalise(name: ProgramName, arguments: Vec<OsString>) -> Vec<OsSt
         }
         line.push(if takes_runtime_flags { double_dash(word) } else { word });
     }
+
     let mut command = Vec::new();
     if name == ProgramName::Dapr && line.get(1).is_some_and(|verb| verb == "run") {
         let flags;
@@ -82,6 +84,7 @@ fn takes_value(word: &str) -> Option<bool> {
         };
         return Some(takes && !long.contains('='));
     }
+
     let letters = word.strip_prefix('-')?;
     let letter = letters.chars().next()?;
     let takes = match RUN_FLAGS.iter().find(|flag| flag.short == Some(letter)) {

@@ -51,6 +51,7 @@ pub(super) async fn backup(
             .display()
             .to_string();
     }
+
     let is_database = common.data.held_database(&context)?.is_some();
     let taking = common.data.with_store(&context, async |space| {
         let taken = if recipient.is_empty() && !Archive::is_at(&location) {
@@ -63,6 +64,7 @@ pub(super) async fn backup(
         };
         taken.map_err(|error| failed(&location, WHAT).why(error))
     });
+
     let taken = taking.await??;
     let missing = taken.missing.map(|missing| missing.to_string());
     missing.iter().for_each(|missing| output::note(&format!("warning: {missing}")));
@@ -127,6 +129,7 @@ pub(super) async fn verify(args: VerifyArgs, context: Context) -> Outcome {
         }
         source => source.verify().await,
     };
+
     let (verified, payloads, skipped) =
         verified.map_err(|error| failure(&location, WHAT, &error))?;
     let store::Verified { is_backup, bytes, rows, commits, revision } = verified;

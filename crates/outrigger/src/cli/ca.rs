@@ -181,6 +181,7 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
         CaCommand::Retire(args) => &args.data,
         CaCommand::Export(args) => &args.data,
     };
+
     let world = Arc::clone(&context.world);
     let creates_folder = matches!(args.subcommand, CaCommand::Init(_) | CaCommand::Join(_));
     let database =
@@ -202,6 +203,7 @@ pub(super) async fn run(args: CaArgs, context: Context) -> Outcome {
             (folder, shared)
         }
     };
+
     let store = Store::open(shared, &folder, world).await?;
     let done = store.run(args.subcommand, &context).await;
     store.shared.close(GRACE).await;
@@ -279,6 +281,7 @@ impl Store {
         if joined.is_empty() {
             return Err(source_failed(AuthorityError::Absent));
         }
+
         let mut roots = Vec::new();
         for Enrolled { authority, credentials } in &joined {
             let identity = credentials.identity();
@@ -289,6 +292,7 @@ impl Store {
             let known = known.iter().map(|root| root_row(identity.trust_domain(), root));
             roots.extend(known);
         }
+
         // The apps of one host usually trust the same roots.
         roots.sort_by_key(|row| row["fingerprint"].to_string());
         roots.dedup();
@@ -310,6 +314,7 @@ impl Store {
         let enrolled = Enrolled { authority, credentials };
         let kept = Enrolments::new(self.space.clone(), self.seal.clone()).put(&enrolled).await;
         kept.map_err(|error| failed(&error))?;
+
         let identity = enrolled.credentials.identity();
         let message = format!(
             "joined as {identity}; run the app with --ca {} and without a token from now on",
@@ -365,6 +370,7 @@ async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcom
         }
         None => STORE,
     };
+
     let made = match &args.named.host {
         Some(name) => authority
             .host_token(
@@ -375,12 +381,14 @@ async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcom
             .map(|(token, host)| (token, Some(host))),
         None => authority.token(namespace, app_id).await.map(|token| (token, None)),
     };
+
     let (token, named) = made.map_err(source_failed)?;
     if args.store && named.is_none() {
         output::note(
             "warning: the access that this token gives never expires, and cannot be revoked for this host alone; add --host NAME",
         );
     }
+
     // Only the token goes to stdout, so that it can be piped; the usage hint goes to stderr.
     let text = token.text();
     if args.output.format() == OutputFormat::Table {
@@ -393,6 +401,7 @@ async fn token(authority: &Authority, store: &Space, args: &TokenArgs) -> Outcom
         };
         output::note(&format!("for {joins} --join-token TOKEN -- COMMAND"));
     }
+
     let done = named.map_or_else(
         || json!({ "token": text, "appId": app_id }),
         |named| host::issued(&text, &named),

@@ -75,6 +75,7 @@ pub(super) async fn run(args: CheckArgs, context: Context) -> Outcome {
             "give a run file or paths of resources, not both",
         ));
     }
+
     let (subject, issues) = system.subject(&layers, paths)?;
     let checked = checked(&subject, issues, &layers, context);
     if checked.documents == 0
@@ -85,6 +86,7 @@ pub(super) async fn run(args: CheckArgs, context: Context) -> Outcome {
             Failure::new("OUTR-0001", Exit::Usage, "there is no resource and no run file to check");
         return Err(failure.help("name the run file, or the folder that has the resource files"));
     }
+
     let fails = |issue: &Issue| match issue.severity {
         Severity::Error => true,
         Severity::Warning => strict || is_unresolved(issue),
@@ -95,6 +97,7 @@ pub(super) async fn run(args: CheckArgs, context: Context) -> Outcome {
     if plan && !has_errors {
         plans = Some(Box::pin(Plans::of(&subject.apps, &layers, context)).await?);
     }
+
     let is_held_back = match plans.as_ref().and_then(|plans| plans.verdict) {
         None | Some(Verdict::Apply) => false,
         Some(Verdict::Wait(_)) => strict,
@@ -143,6 +146,7 @@ impl SystemArgs {
                 issues,
             ));
         }
+
         let mut app = AppSettings::read(layers, "app", false)?;
         if !layers.is_set("app.id") {
             app.id.clear();
@@ -151,6 +155,7 @@ impl SystemArgs {
         }
         app.resources.extend(paths);
         find_resources(&mut app, Path::new(""));
+
         let extent = if other_apps.is_empty() { Extent::Partial } else { Extent::Whole };
         Ok((
             Subject { apps: vec![app], other_apps, extent, is_folder_only: !names_app },
@@ -197,6 +202,7 @@ fn print(
             output::line(&format!("{issue}. {}", issue.remedy));
         }
     }
+
     if let Some(plans) = plans {
         plans.print();
     }
@@ -205,6 +211,7 @@ fn print(
             "The ids of apps were checked only for typos. To check them all, give a run file or --apps.",
         );
     }
+
     let count = |severity| findings.iter().filter(|issue| issue.severity == severity).count();
     let verdict = if has_passed { "passed" } else { "failed" };
     output::line(&format!(
@@ -231,6 +238,7 @@ fn print_document(
             "remedy": remedy,
         })
     };
+
     let findings: Vec<_> = findings.iter().map(finding).collect();
     let mut document = json!({"passed": has_passed, "documents": documents, "findings": findings, "inForce": in_force});
     if let Some(plans) = plans {

@@ -41,6 +41,7 @@ pub(super) async fn run(ClockArgs { subcommand }: ClockArgs, context: Context) -
             );
             return Err(Failure::new("OUTR-0041", Exit::Failed, what).help(REWIND));
         }
+
         let ahead_ms = store.0.cast_signed() - own.0.cast_signed();
         let mut shown = json!({ "storeTime": output::time(store.0), "machineTime": output::time(own.0), "storeAheadMs": ahead_ms });
         if let ClockCommand::Repair(_) = subcommand {

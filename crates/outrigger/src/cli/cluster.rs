@@ -89,6 +89,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
     | ClusterCommand::Rejoin(common)
     | ClusterCommand::Remove { common, .. }
     | ClusterCommand::Recover { common, .. }) = &subcommand;
+
     let folder = common.data.folder(&context)?;
     let format = common.output.format();
     let file = ClusterFile::read(&folder).map_err(failed)?.ok_or_else(|| {
@@ -99,10 +100,12 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
     if let ClusterCommand::Rejoin(_) = subcommand {
         return rejoin(&folder, file.ok(), format, &context);
     }
+
     let file = file?;
     if let ClusterCommand::Token { named, namespace, .. } = &subcommand {
         return token(&file, named, namespace.as_deref(), common, &context).await;
     }
+
     let survey = Survey::take(&file, &context).await.map_err(failed)?;
     let command = match &subcommand {
         ClusterCommand::Recover { accept_loss, .. } => {
@@ -122,6 +125,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         },
         _ => return show(&survey, &file, format),
     };
+
     let client = file.client(context.world.clone()).map_err(failed)?;
     let world = &*context.world;
     let done = raft::command(&client, survey.leader().ok_or_else(no_leader)?, command);
@@ -129,6 +133,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         .await
         .map_err(failed)?
         .map_err(failed)?;
+
     // If the leader has removed itself, an election may still be running.
     let election = Deadline::after(world, ELECTION_WAIT);
     let survey = loop {
@@ -139,6 +144,7 @@ pub(super) async fn run(ClusterArgs { subcommand }: ClusterArgs, context: Contex
         world.sleep(ELECTION_WAIT / 50).await;
     };
     output::rows(format, &COLUMNS, &survey.rows());
+
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
     if voters < 3 && matches!(subcommand, ClusterCommand::Remove { .. }) {
         output::note(
@@ -214,6 +220,7 @@ fn rejoin(
             format!("there is no data in {}", folder.display()),
         ));
     }
+
     let aside = folder.join(format!("aside-{}", context.world.wall().0));
     replica::move_aside(folder, &aside).map_err(failed)?;
     if let Some(file) = file {
@@ -245,6 +252,7 @@ fn recover(
         return Err(Failure::new("OUTR-0001", Exit::Usage, "recovery loses the commits that only the lost nodes had")
             .help("make sure that they never start again, choose the survivor with the highest LAST ENTRY in `outrigger cluster status`, stop it, and repeat this there with --accept-loss"));
     }
+
     let storage = replica::open(folder, &*context.world, &Options::default()).map_err(failed)?;
     let last = raft::recover(storage, &file.address, &*context.world).map_err(failed)?;
     ClusterFile { cluster: None, nodes: vec![file.address.clone()], ..file }

@@ -54,6 +54,7 @@ async fn compact(args: &CompactArgs, store: &Space, context: &Context) -> Outcom
         let spared: &[&str] = if args.audit_trail { &[] } else { &["console"] };
         outrigger_namespaces::quotes::erase(store, &BLOCKS, spared, args.cancel_unfinished).await?;
     }
+
     let request = erasure::request(store, &BLOCKS, args.cancel_unfinished).await?;
     if args.common.data.held_database(context)?.is_some() {
         return Err(Failure::new(
@@ -67,6 +68,7 @@ async fn compact(args: &CompactArgs, store: &Space, context: &Context) -> Outcom
         ));
     }
     wait_for_nodes(store, request, args.timeout, &*context.world).await?;
+
     let message =
         format!("what was deleted before revision {request} is in no file of the store any more");
     output::done(

@@ -40,6 +40,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
     if let Some(subcommand) = args.subcommand {
         return values::run(subcommand, context).await;
     }
+
     let (layers, file) = args.flags.layers_in(&context)?;
     let mut rows = Vec::new();
     for setting in CATALOGUE {
@@ -47,6 +48,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
         if setting.inert && !args.all && entry.is_none() {
             continue;
         }
+
         let (mut value, mut origin) = match entry {
             Some(entry) => (display_value(setting, &entry.values), entry.origin.to_string()),
             None => match setting.default {
@@ -63,6 +65,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
                 origin = "default".to_owned();
             }
         }
+
         rows.push(json!({
             "key": setting.key,
             "value": value,
@@ -71,6 +74,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
             "variable": setting.variable(),
         }));
     }
+
     match args.output.format() {
         OutputFormat::Env => {
             for row in rows.iter().filter(|row| !row["value"].is_null()) {
@@ -86,6 +90,7 @@ pub(super) async fn run(args: ConfigArgs, context: Context) -> Outcome {
         }
         format => output::rows(format, &COLUMNS, &rows),
     }
+
     if args.output.format() == OutputFormat::Table {
         let file = file.map_or_else(|| "none found".to_owned(), |path| path.display().to_string());
         output::note(&format!("settings file: {file}"));

@@ -92,12 +92,14 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             data_folder(&layers, context, &mut findings);
             database(&layers, context, &mut findings).await;
             ports(&layers, context, &mut findings);
+
             let folder = data_dir::choose(layers.text("data.dir"), &context.environment);
             let folder = folder.ok().and_then(|path| path.canonicalize().ok());
             let mut running = context.running();
             if layers.is_set("data.dir") {
                 running.retain(|runtime| !has_another_folder(runtime, folder.as_deref()));
             }
+
             resources(args.system, &layers, &running, context, &mut findings);
             runtimes(&running, context, &mut findings).await;
             versions::check(&running, context, &mut findings).await;
@@ -108,6 +110,7 @@ pub(super) async fn run(args: DoctorArgs, context: Context) -> Outcome {
             }
         }
     }
+
     machine(&mut findings);
     show(args.output.format(), &findings);
     let failed = findings.iter().filter(|finding| finding.grade == Grade::Error).count();
@@ -135,6 +138,7 @@ async fn cluster(layers: &Layers, context: &Context, findings: &mut Vec<Finding>
         Some(leader) => passed(group, format!("it has a leader ({leader})")),
         None => failed(group, "it has no leader", "start the nodes that do not answer"),
     });
+
     let voters = survey.0.iter().filter(|node| node.member.is_voter).count();
     let hint = if voters < 3 {
         "it survives the loss of a node only with three; `outrigger cluster token` lets more join"
@@ -168,6 +172,7 @@ async fn runtimes(running: &[Running], context: &Context, findings: &mut Vec<Fin
                     .to_owned(),
             )),
         }
+
         let ahead_ms = reported
             .and_then(|reported| reported.heartbeats.as_ref()?.clock_skew_ms)
             .unwrap_or_default();
@@ -176,6 +181,7 @@ async fn runtimes(running: &[Running], context: &Context, findings: &mut Vec<Fin
             findings.push(warn_if_hint(group, check, "synchronise the clock with NTP".to_owned()));
         }
     }
+
     for (address, host) in hosts {
         let ahead_ms = host.clock_skew_ms.unwrap_or_default();
         let hint = if host.silent_ms > HOST_SILENT_MAX_MS {
@@ -201,12 +207,14 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
         ));
         return;
     }
+
     let folder = match data_dir::choose(layers.text("data.dir"), &context.environment) {
         Ok(folder) => folder,
         Err(failure) => {
             return findings.push(failed(group, "there is a data folder", failure));
         }
     };
+
     let shown = folder.display();
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or(Path::new("/"));
     match nix::unistd::access(existing, nix::unistd::AccessFlags::W_OK) {
@@ -220,6 +228,7 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
             ),
         )),
     }
+
     let running = context.running();
     let is_folder = |other: &Path| {
         other.canonicalize().is_ok_and(|path| Some(path) == folder.canonicalize().ok())
@@ -234,6 +243,7 @@ fn data_folder(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) 
             format!("process {} has it open; the next `run` shares it", runtime.pid),
         )),
     }
+
     if let Ok(space) = nix::sys::statvfs::statvfs(existing) {
         let free_mb = platform::DiskRoom::from(space).free_bytes >> 20;
         let check = format!("the disk has room ({free_mb} MiB free)");
@@ -261,6 +271,7 @@ async fn database(layers: &Layers, context: &Context, findings: &mut Vec<Finding
         Standby::Disconnected => failed(group, check, hint),
         Standby::Synchronous | Standby::NotRequired => warn_if_hint(group, check, hint),
     });
+
     let hint = match lost_commits {
         0 if may_have_lost => "the server failed over while the holder changed; unless the new primary was a synchronous standby, commits may be lost. The table outrigger_loss says when".to_owned(),
         0 => String::new(),
@@ -287,6 +298,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
             return findings.push(failed(group, "the app's settings are valid", failure));
         }
     };
+
     let runtime_pids: Vec<i32> = context.running().iter().map(|runtime| runtime.pid).collect();
     let listeners = [
         ("HTTP API", Some(&app.ports.http)),
@@ -313,6 +325,7 @@ fn ports(layers: &Layers, context: &Context, findings: &mut Vec<Finding>) {
                     }
                     continue;
                 }
+
                 let who = holder
                     .map_or_else(|| "another process".to_owned(), |holder| holder.to_string());
                 let hint = format!(
@@ -349,6 +362,7 @@ fn resources(
             return findings.push(failed(group, "the apps' settings are valid", failure));
         }
     };
+
     // A runtime lists by itself a configuration that it was not given. Without one, assume a start with these same flags.
     subject.is_folder_only &= !running.is_empty();
     let checked = check::checked(&subject, issues, layers, context);
@@ -364,6 +378,7 @@ fn resources(
             format!("{} resources in {} can be used", checked.documents, shown.join(", ")),
         ));
     }
+
     for issue in checked.findings {
         let grade = if issue.severity == Severity::Error { Grade::Error } else { Grade::Warning };
         let hint = format!("{}: {} {}\n{}", issue.origin, issue.severity, issue.code, issue.remedy);
@@ -385,6 +400,7 @@ async fn resolve(address: &str, layers: &Layers, context: &Context, findings: &m
     if let Some(issue) = issues.iter().find(|issue| issue.severity == Severity::Error) {
         return findings.push(failed(group, check, issue.to_string()));
     }
+
     let lookup = match Resolution::read(&configuration, &(Arc::clone(&context.world) as _)) {
         Err(failure) => return findings.push(failed(group, check, failure)),
         Ok(Resolution { lookup: None, .. }) => {
@@ -419,11 +435,13 @@ fn machine(findings: &mut Vec<Finding>) {
         let hint = "each connection counts as an open file; raise the limit with `ulimit -n 65536`";
         findings.push(warn_if_hint(group, check, if hard < 4096 { hint } else { "" }));
     }
+
     if let Some(watches) = platform::file_watches_max() {
         let check = format!("files can be watched ({watches})");
         let hint = "hot reload falls back to polling; raise fs.inotify.max_user_watches";
         findings.push(warn_if_hint(group, check, if watches < 1024 { hint } else { "" }));
     }
+
     let check = "processes and their ports can be seen";
     let hint = "an app's port cannot be detected automatically; give --app-port";
     findings.push(warn_if_hint(
@@ -447,6 +465,7 @@ fn show(format: OutputFormat, findings: &[Finding]) {
         let rows: Vec<_> = findings.iter().map(row).collect();
         return output::rows(format, &[output::Column("CHECK", "check")], &rows);
     }
+
     let colour = coloured(Sink::Stdout);
     let mut group = "";
     for finding in findings {
@@ -454,6 +473,7 @@ fn show(format: OutputFormat, findings: &[Finding]) {
             group = finding.group;
             output::line(&format!("{group}\n{}", "-".repeat(group.len())));
         }
+
         let (mark, code) = match finding.grade {
             Grade::Passed => ("\u{221a}", 32),
             Grade::Warning => ("\u{203c}", 33),
@@ -465,6 +485,7 @@ fn show(format: OutputFormat, findings: &[Finding]) {
             output::line(&format!("    {}", finding.hint.replace('\n', "\n    ")));
         }
     }
+
     let has_error = findings.iter().any(|finding| finding.grade == Grade::Error);
     output::line(&format!(
         "\nStatus check results are {}",

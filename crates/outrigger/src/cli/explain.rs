@@ -34,11 +34,13 @@ pub(super) fn run(args: &ExplainArgs) -> Outcome {
         output::line(page.trim_end());
         return Ok(ExitCode::SUCCESS);
     }
+
     let code = requested.to_ascii_uppercase();
     if let Some(page) = api_page(&code).or_else(|| identity_page(&code)) {
         output::line(&page);
         return Ok(ExitCode::SUCCESS);
     }
+
     let number = requested.to_ascii_uppercase();
     let number = number.strip_prefix("OUTR-").unwrap_or(&number);
     let code = format!("OUTR-{number:0>4}");

@@ -95,6 +95,7 @@ impl Folder for StoreInFolder {
                     Box::pin(handle(host, Surface::Full, request.map(streamed))).await,
                 )
             };
+
             let response = responding.await;
             shared.close(GRACE).await;
             whole(response?).await
@@ -114,6 +115,7 @@ impl StoreInFolder {
                 Arc::new(ConfigurationComponent { name: name.as_str().into(), store, flags }),
             );
         }
+
         let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(world));
         let host = Host::new(HostParts {
             blocks: &outrigger_node::BLOCKS,

@@ -102,6 +102,7 @@ pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> 
             list.revoke_unnamed().await.map(|revoked| vec![revoked])
         }
     });
+
     let entries = entries.await?;
     if let (HostCommand::Revoke { name: Some(name), .. }, []) = (&subcommand, &entries[..]) {
         let what = format!("the host {name:?} has no such token");
@@ -109,6 +110,7 @@ pub(super) async fn run(HostArgs { subcommand }: HostArgs, context: Context) -> 
             "`outrigger host list` shows them; --unnamed revokes those that `outrigger ca token --store` made without --host",
         ));
     }
+
     let rows: Vec<_> = entries.iter().map(|entry| row(entry, context.world.wall())).collect();
     output::rows(common.output.format(), &COLUMNS, &rows);
     Ok(ExitCode::SUCCESS)

@@ -67,6 +67,7 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
     let app = args.app.or(args.app_word).unwrap_or_default();
     // As in Dapr's CLI: in a folder of sockets, use the socket of the called app.
     let caller = args.from.as_deref().or(args.port.sockets.as_ref().map(|_| &*app));
+
     // The first app is chosen here, since the usual note would point to `--app-id`, which is the callee in this command.
     let first = match args.port.http_port {
         Some(_) => None,
@@ -74,6 +75,7 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
             .running_apps()
             .find(|app| outrigger_command::target::is_meant(&context, app, None)),
     };
+
     let caller = caller.or(first.as_ref().map(|first| &*first.app_id));
     let client = args.port.client(caller, &context)?;
     let method = args.method.or(args.method_word).unwrap_or_default();
@@ -87,11 +89,13 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
         })?;
         headers.push((name.trim(), value.trim()));
     }
+
     if !body.is_empty()
         && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
     {
         headers.push(("content-type", content_type(&body)));
     }
+
     let verb = Method::from_bytes(args.verb.to_ascii_uppercase().as_bytes()).map_err(|_| {
         Failure::new("OUTR-0001", Exit::Usage, format!("{:?} is not an HTTP verb", args.verb))
     })?;
@@ -103,6 +107,7 @@ pub(super) async fn run(args: InvokeArgs, context: Context) -> Outcome {
         output::raw(&response_body);
         return Ok(ExitCode::SUCCESS);
     }
+
     if !response_body.is_empty() {
         output::line(&String::from_utf8_lossy(&response_body));
     }

@@ -62,6 +62,7 @@ pub(super) async fn run(args: ListArgs, context: Context) -> Outcome {
             }));
         }
     }
+
     if rows.is_empty() && args.output.format() == OutputFormat::Table {
         output::note("nothing is running; start something with `outrigger run`");
     } else {

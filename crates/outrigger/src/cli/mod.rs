@@ -151,6 +151,7 @@ pub fn main_with_commit(arguments: Vec<OsString>, commit: Option<&'static str>) 
         return ExitCode::from(supervise::exec(arguments.get(2..).unwrap_or_default()));
     }
     outrigger_platform::avoid_huge_pages();
+
     let name = ProgramName::of(arguments.first());
     let shown: Vec<_> = arguments.iter().skip(1).map(|word| word.to_string_lossy()).collect();
     let shown = shown.join(" ");
@@ -162,6 +163,7 @@ pub fn main_with_commit(arguments: Vec<OsString>, commit: Option<&'static str>) 
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
+
     match run(line, name, shown, commit) {
         Ok(code) => code,
         Err(failure) => {
@@ -195,6 +197,7 @@ fn run(
         CliCommand::Controller(_) => server_runtime(),
         _ => tokio::runtime::Builder::new_current_thread(),
     };
+
     let runtime = builder
         .enable_all()
         .build()
@@ -211,6 +214,7 @@ fn run(
         )
         .await
     });
+
     // Remaining tasks have been asked to stop; a stuck blocking call must not delay the exit.
     runtime.shutdown_background();
     outcome

@@ -59,6 +59,7 @@ pub(super) fn run(NewArgs { folder, language }: &NewArgs) -> Outcome {
             Failure::new("OUTR-0001", Exit::Conflict, what).help("name a new or empty folder")
         );
     }
+
     let name = app_name(&folder.canonicalize().unwrap_or_else(|_| folder.clone()));
     for (path, text) in files {
         let written = path
@@ -71,6 +72,7 @@ pub(super) fn run(NewArgs { folder, language }: &NewArgs) -> Outcome {
                 .why(error)
         })?;
     }
+
     output::note(&format!(
         "Wrote the app {name}. {} says how to test and run it.",
         folder.join("README.md").display()
@@ -99,6 +101,7 @@ fn app_name(folder: &Path) -> String {
         "outrigger",
         "outrigger-client",
     ];
+
     let folder_name = folder.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let words = Vec::from_iter(
         folder_name

@@ -102,6 +102,7 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
         PolicyCommand::StopFaults(live) => (Some("stop-faults"), live),
         PolicyCommand::ClearCache(live) => (Some("clear-cache"), live),
     };
+
     let clients = live.runtime.clients(&context)?;
     let what = format!("the policy of {}", live.target);
     let mut rows = Vec::new();
@@ -117,6 +118,7 @@ pub(super) async fn run(args: PolicyArgs, context: Context) -> Outcome {
             Err(error) => failure = Some(error),
         }
     }
+
     if failure.is_none() || !rows.is_empty() {
         let columns = &STATUS_COLUMNS[..STATUS_COLUMNS.len() - usize::from(clients.len() == 1)];
         output::rows(live.output.format(), columns, &rows);
@@ -140,11 +142,13 @@ fn settings(args: &SettingsArgs) -> Outcome {
             }));
         }
     }
+
     if rows.is_empty() {
         let group = args.group.as_deref().unwrap_or_default();
         let what = format!("there are no policies under {group}");
         return Err(Failure::new("OUTR-0021", Exit::NotFound, what));
     }
+
     let columns = [
         Column("SETTING", "key"),
         Column("OF", "policies"),
@@ -175,6 +179,7 @@ fn status_rows(reply: &PolicyStatus, instance: Option<usize>) -> Vec<Value> {
         }
         rows.push(row);
     };
+
     if let Some(breakers) = &reply.breakers {
         add("breakers", "", &breakers.forced, String::new());
         for BreakerStatus { operation, phase, opened, wait_ms } in &breakers.operations {
@@ -182,6 +187,7 @@ fn status_rows(reply: &PolicyStatus, instance: Option<usize>) -> Vec<Value> {
             add("breaker", operation, phase, format!("opened {opened} times{wait}"));
         }
     }
+
     if let Some(FaultsStatus {
         seconds_left,
         active,
@@ -197,6 +203,7 @@ fn status_rows(reply: &PolicyStatus, instance: Option<usize>) -> Vec<Value> {
         );
         add("faults", "", if active { "on" } else { "off" }, detail);
     }
+
     if let Some(CacheStatus { addresses }) = reply.cache {
         add("cache", "", "on", format!("responses for {addresses} addresses"));
     }
@@ -216,6 +223,7 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
             None => app.resources = resource_paths(&[], Path::new("")),
         }
     }
+
     let loaded = resources::read(&app.resources);
     loaded.check()?;
     for issue in loaded.issues.iter().filter(|issue| issue.severity != Severity::Error) {
@@ -228,9 +236,11 @@ fn explain(args: &PolicyExplainArgs, context: &Context) -> Outcome {
     for issue in (System { groups: vec![group], ..System::default() }).findings() {
         output::note(&Notice::from(&issue).text);
     }
+
     let bodies: Vec<&Body> = loaded.applying(&app.id, &app.namespace).collect();
     let without_effect = ineffective(&bodies, &loaded.resources, &app);
     without_effect.iter().for_each(|warning| output::note(warning));
+
     let resiliencies = bodies.iter().filter_map(|body| match body {
         Body::Resiliency(resiliency) => Some(&**resiliency),
         _ => None,
@@ -353,6 +363,7 @@ fn call_rows(
     if effective.policy.retry.is_none() && !is_external {
         parts.push(policies.reconnect_explained()?);
     }
+
     let mut rows: Vec<Value> = parts.iter().map(|part| explained("outbound", part)).collect();
     if let Some(inbound) = policies.inbound(target)?
         && !is_external
@@ -378,6 +389,7 @@ fn component_rows(
             return Err(Failure::new("OUTR-0021", Exit::NotFound, what));
         }
     };
+
     let mut rows = Vec::new();
     for (direction_name, direction) in
         [("outbound", Direction::Outbound), ("inbound", Direction::Inbound)]

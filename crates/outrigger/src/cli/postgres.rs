@@ -32,6 +32,7 @@ impl Database {
             .why(why)
             .help("give postgres://USER@HOST/DATABASE")
         })?;
+
         Ok(Self {
             destination: server.place().to_owned(),
             connect: Arc::new(move || server.connect(&world)),
@@ -48,6 +49,7 @@ impl Database {
                 format!("{} cannot be used", self.destination),
             )
         };
+
         match within(world, Deadline::after(world, RESPONSE_TIMEOUT), query).await {
             Ok(result) => result.map_err(|error| failed().why(error)),
             Err(_) => Err(failed().why("it does not answer")),

@@ -31,6 +31,7 @@ pub(super) async fn query_all(running: &[Running], context: &Context) -> Registr
     let responses =
         join_all(clients.iter().map(|client| GetRegistry::call(client, [""]).send("registry")))
             .await;
+
     // A runtime does not answer if it is stopped, of another release, or requires a token that was not given.
     let responses: Vec<_> = responses.into_iter().flatten().collect();
     let mut instances = HashMap::new();

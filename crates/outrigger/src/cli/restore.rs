@@ -70,6 +70,7 @@ impl HostsArgs {
         let mut entries = list.all().await?;
         entries
             .retain(|entry| entry.revoked.is_none() && entry.credential.check_expiry(now).is_ok());
+
         let mut names: Vec<_> = entries.into_iter().map(|entry| entry.credential.name).collect();
         names.dedup();
         if !self.revoke_hosts {
@@ -138,6 +139,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     options.resumes = args.resume;
     options.rewinds = args.rewind_clock;
     options.payloads_to = args.payloads_to;
+
     let source = args.key.source(&args.location, WHAT, &context)?;
     let is_archive = matches!(source, Source::Archive(_));
     let choice = args.hosts;
@@ -150,6 +152,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         hosts = settle_hosts(&staged, choice, &context).await?;
         Ok(staged)
     };
+
     let url = match args.store {
         None => args.data.database(&context)?.map(|database| database.url),
         named => named,
@@ -161,6 +164,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
         let data = args.data.folder(&context)?;
         (into_folder(&data, stage).await?, "dataDir", data.display().to_string())
     };
+
     let Staged { restored, unfinished, missing, skipped, .. } = staged;
     let revision = restored.last.revision;
     let time = output::time(restored.last.time.0);
@@ -176,6 +180,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
     if choice.revoke_hosts {
         output::note("the tokens of all hosts are revoked: make new ones with --host");
     }
+
     if !hosts.is_empty() {
         output::note(&format!(
             "warning: the tokens of these hosts are valid, even if they were revoked after the backup: {}; \
@@ -183,6 +188,7 @@ pub(super) async fn run(args: RestoreArgs, context: Context) -> Outcome {
             hosts.join(", ")
         ));
     }
+
     if is_archive {
         output::note(
             "give the restored store a new location for its backups: this one stays that of the old store",
@@ -221,6 +227,7 @@ async fn into_folder(
             _ => failure,
         }
     };
+
     let target = TargetFolder::claim(data).map_err(unusable)?;
     let restored = stage(target.staging()).await.and_then(|staged| {
         target.finish(&staged).map_err(unusable)?;

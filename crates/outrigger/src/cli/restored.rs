@@ -106,6 +106,7 @@ pub(super) async fn run(RestoredArgs { subcommand }: RestoredArgs, context: Cont
                 .await?;
         }
     };
+
     let work = async |space: &Space| match ruling {
         Some(ruling) => selection.rule(space, ruling, &context).await,
         None => {
@@ -192,6 +193,7 @@ impl Selection {
                 }
             }
         }
+
         if !left_out.is_empty() {
             let names = Vec::from_iter(left_out).join(", ");
             output::note(&format!(
@@ -211,6 +213,7 @@ impl Selection {
                 "paused instances and lost-transactions are left out; name them by their ids",
             );
         }
+
         // Whoever resumes all sagas does not mean to overwrite values in another store.
         if self.kind.is_none()
             && selection.extract_if(.., |(_, work)| work.kind == CACHE_WRITE).count() > 0
@@ -225,6 +228,7 @@ impl Selection {
         if self.ids.is_empty() && !self.all {
             return Err(Failure::new("OUTR-0001", Exit::Usage, "name the ids, or give --all"));
         }
+
         let mut selection = self.find(space, context).await?;
         if self.all {
             self.keep_routine_work(&mut selection);
@@ -234,6 +238,7 @@ impl Selection {
             return Err(Failure::new("OUTR-0001", Exit::Usage, what)
                 .help("run `outrigger restored release` first"));
         }
+
         if ruling == Ruling::Complete {
             refuse_lone_children(&selection)?;
         }
@@ -251,12 +256,14 @@ impl Selection {
             };
             return Err(failure);
         }
+
         let (operation, state) = match ruling {
             Ruling::Resume => ("ResumeRestored", "resumed"),
             Ruling::Complete => ("CompleteRestored", "completed"),
             Ruling::Undo => ("UndoRestored", "being undone"),
         };
         audit(space, operation, context).await;
+
         let rulings = stream::iter(&selection)
             .map(|(place, work)| place.recovery.rule(&place.range, work, ruling));
         let results: Vec<_> = rulings.buffered(CONCURRENCY).collect().await;

@@ -110,6 +110,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
     if !files.resources_path.is_empty() {
         app.resources.clone_from(&files.resources_path);
     }
+
     let loaded = resources::read(&app.resources);
     let format = files.output.format();
     loaded.check()?;
@@ -118,6 +119,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
         app.gateway.as_ref().ok_or_else(|| Failure::internal("a gateway has no settings"))?;
     let table = route_table(&loaded, (&app, settings), &middleware, None)?;
     table.notices.iter().for_each(|notice| output::note(notice));
+
     let columns = [
         Column("LISTENER", "listener"),
         Column("HOST", "host"),
@@ -126,6 +128,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
         Column("POLICY", "policy"),
         Column("TO", "to"),
     ];
+
     let columns = |last| columns.into_iter().chain([Column(last, "verdict")]).collect::<Vec<_>>();
     let RouteCommand::Explain { verb, url, headers, .. } = &args.command else {
         output::rows(format, &columns("PROBLEM"), &table.list());
@@ -145,6 +148,7 @@ pub(super) fn run(args: &RouteArgs, context: &Context) -> Outcome {
         output::document(format, &explained);
         return Ok(ExitCode::SUCCESS);
     }
+
     output::rows(format, &columns("VERDICT"), &explained.rules);
     output::line("");
     for line in &explained.outcome {

@@ -37,6 +37,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
                 "`outrigger run --help` lists the flags; the app's command line comes after `--`",
             ));
     }
+
     let (mut layers, _) = args.flags.layers_in(&context)?;
     let as_dapr = context.name == ProgramName::Dapr;
     let launch = match &args.run_file {
@@ -55,6 +56,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
             launch::one_app(&layers, &context.environment, &args.command)?
         }
     };
+
     let mut log = log_settings(&layers, &context, &launch, "text", LineFormat::Short, Sink::Stderr);
     if !layers.is_set("log.level") && log.line_format == LineFormat::Short {
         // Leave the terminal to the apps' output; important messages are printed as notices.
@@ -63,6 +65,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
             log.level.push_str(",outrigger::api=info");
         }
     }
+
     let options = RunOptions {
         line: context.line,
         environment: context.environment,

@@ -40,6 +40,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context, commit: Option<&str
         output::line(VERSION);
         return Ok(ExitCode::SUCCESS);
     }
+
     let (mut layers, _) = args.flags.layers_in(&context)?;
     let as_daprd = context.name == ProgramName::Daprd;
     if as_daprd {
@@ -49,11 +50,13 @@ pub(super) async fn run(args: SidecarArgs, context: Context, commit: Option<&str
         let port = layers.port("http.port").unwrap_or(3500);
         return lifecycle::wait_until_ready(port, context.world).await;
     }
+
     let mut launch = launch::sidecar(&layers, &context.environment)?;
     // Like Dapr, `daprd` has no default components.
     launch.node.default_components &= !as_daprd;
     launch.node.paths_as_labels = as_daprd;
     launch.apps.iter_mut().for_each(|app| app.settings.api.ask_without_broker = !as_daprd);
+
     let format = if as_daprd { "text" } else { "auto" };
     let log = log_settings(&layers, &context, &launch, format, LineFormat::Logfmt, Sink::Stdout);
     let options = RunOptions {

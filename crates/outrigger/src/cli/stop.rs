@@ -72,6 +72,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
             result => named_apps.push(result?),
         }
     }
+
     let running = context.running();
     let file = args.run_file.map(|path| {
         let file = run_file::named(&path);
@@ -87,6 +88,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
             targets.push(StopTarget { runtime, apps });
         }
     }
+
     if let Some(file) = &file
         && targets.is_empty()
     {
@@ -105,6 +107,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
         }
         stop_apps(target, args.timeout, &context).await?;
     }
+
     let world = &*context.world;
     let deadline = Deadline::after(world, args.timeout);
     for target in targets {
@@ -118,6 +121,7 @@ pub(super) async fn run(args: StopArgs, context: Context) -> Outcome {
             }
             world.sleep(Duration::from_millis(20)).await;
         }
+
         if context.name != ProgramName::Dapr {
             output::note(&format!("stopped {}", ids.join(", ")));
         } else if file.is_some() {

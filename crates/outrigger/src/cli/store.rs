@@ -107,6 +107,7 @@ impl DataArgs {
         if earlier.is_empty() {
             return Ok(());
         }
+
         let running = self.running(&registry, context).await?;
         let Some(process) = running.iter().find(|process| earlier.contains(&process.instance.id))
         else {
@@ -142,6 +143,7 @@ impl DataArgs {
                 outrigger_node::share(&folder, context.world.clone()).await?
             }
         };
+
         let space = outrigger_node::space_of(shared.clone(), context.world.clone());
         let done = Box::pin(work(&space)).await;
         shared.close(GRACE).await;

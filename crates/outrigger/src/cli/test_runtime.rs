@@ -55,6 +55,7 @@ pub(super) async fn run(args: TestRuntimeArgs, context: Context) -> Outcome {
         None => launch::one_app(&layers, &context.environment, &args.command)?,
     };
     start_logging(&layers, &context, &launch)?;
+
     let apps = launch.apps.into_iter().map(|app| AppPlan {
         command: app.command.map(|command| with_settings(&command, &app.settings)),
         settings: app.settings,
@@ -66,6 +67,7 @@ pub(super) async fn run(args: TestRuntimeArgs, context: Context) -> Outcome {
         grace: args.grace,
         environment: context.environment,
     };
+
     let end = async move {
         let closed =
             async { tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await };
@@ -84,6 +86,7 @@ fn layers(args: &TestRuntimeArgs, context: &Context) -> Result<Layers, Failure> 
     for key in ["http.port", "grpc.port", "app.port", "app.channel-address"] {
         layers.unset(key);
     }
+
     let flags = [
         ("app.id", args.app_id.as_slice()),
         ("app.port", args.app_port.as_slice()),

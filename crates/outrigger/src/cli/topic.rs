@@ -69,11 +69,13 @@ fn selected(args: &TargetArgs, context: &Context) -> Result<(Running, RunningApp
             .http_port
             .map_or_else(|| target::is_meant(context, app, None), |port| app.http_port == port),
     };
+
     for runtime in context.running() {
         if let Some(app) = runtime.apps.iter().find(is_selected) {
             return Ok((runtime.clone(), app.clone()));
         }
     }
+
     if let Some(id) = app_id {
         find(context, id)?;
     }
@@ -98,6 +100,7 @@ async fn tail(
         )
         .why(reason)
     };
+
     let socket = command_socket::socket(&running::folder(&context.environment), runtime.pid);
     let deadline = Deadline::after(&*context.world, target.port.timeout);
     let connected = within(&*context.world, deadline, connect(&socket, PROTOCOL)).await;
@@ -111,11 +114,13 @@ async fn tail(
         Failure::new("OUTR-0020", Exit::Unavailable, what)
             .help("follow the topic with the program that it was started with, or start it again with this one")
     })?;
+
     let (read, mut write) = tokio::io::split(stream);
     let tail_request = TailRequest { app: Some(app.app_id), pubsub, topic };
     let mut tail_request = serde_json::to_string(&tail_request).map_err(|e| lost(&e))?;
     tail_request.push('\n');
     write.write_all(tail_request.as_bytes()).await.map_err(|e| lost(&e))?;
+
     let mut lines = BufReader::new(read).lines();
     let mut seen = 0;
     while count.is_none_or(|count| seen < count) {

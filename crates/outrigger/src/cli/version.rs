@@ -41,6 +41,7 @@ pub(super) fn run(args: &VersionArgs, commit: Option<&str>) -> Outcome {
             if let Some(commit) = commit {
                 details["commit"] = commit.into();
             }
+
             let mut missing: Vec<&str> = build_features::missing().collect();
             if !cfg!(feature = "controller") {
                 missing.push("controller");

@@ -68,6 +68,7 @@ impl AuditReport {
         line(self.lost.is_empty(), format!("orders lost: {}", self.lost.len()));
         let unfinished = self.unfinished.len();
         line(unfinished == 0, format!("accepted but neither shipped nor cancelled: {unfinished}"));
+
         let cancelled = self.cancelled;
         let not_undone = self.not_undone;
         let message =
@@ -82,6 +83,7 @@ impl AuditReport {
             format!("money: charged {charged_cents} cents, on the ledger {ledger_cents} cents"),
         );
         line(reserved == stock_taken, format!("stock: reserved {reserved}, taken {stock_taken}"));
+
         let Executions { too_often, misplaced, .. } = &self.executions;
         println!("\n{}\n", self.executions.table());
         line(misplaced.is_empty(), format!("steps left out or out of place: {}", misplaced.len()));
@@ -111,6 +113,7 @@ pub(super) async fn run(
         accepted.map(|(id, order)| (&**id, (order.outcome(), order.sent))).collect();
     report.accepted = outcomes.len();
     report.executions = Executions::read(folder, &outcomes, kills)?;
+
     let keys = |kind: &str| orders.keys().map(|id| format!("{kind}-{id}")).collect::<Vec<_>>();
     let placed = read(dapr, &keys("order")).await?;
     let charges = read(dapr, &keys("charge")).await?;
@@ -124,6 +127,7 @@ pub(super) async fn run(
             report.charged_cents += amount;
             report.wrong_amounts += usize::from(amount != order.amount_cents);
         }
+
         let reservation = reservations.get(&format!("reservation-{id}"));
         let held = reservation.and_then(|held| held["quantity"].as_i64()).unwrap_or(0);
         report.reserved += held;
@@ -131,6 +135,7 @@ pub(super) async fn run(
             report.not_undone += usize::from(charge.is_some() || held != 0);
         }
     }
+
     let accounts: Vec<String> = (0..ACCOUNTS).map(|n| format!("ledger-{n}")).collect();
     for account in read(dapr, &accounts).await?.values() {
         report.ledger_lines += account["count"].as_i64().unwrap_or(0);
@@ -185,6 +190,7 @@ mod tests {
         check_order(&mut report, "3", &order(true, false), Some(&cancelled));
         assert!(report.clean());
         assert_eq!(report.cancelled, 1);
+
         check_order(&mut report, "4", &order(true, true), None);
         check_order(&mut report, "5", &order(true, true), Some(&cancelled));
         check_order(&mut report, "6", &order(true, false), Some(&shipped));

@@ -164,6 +164,7 @@ impl Load {
             ended: false,
             given_up: false,
         };
+
         let body = json!({
             "id": id, "item": item, "quantity": quantity, "amount_cents": order.amount_cents,
             "card": if order.payable { "valid" } else { "expired" },
@@ -173,6 +174,7 @@ impl Load {
             book.orders.insert(id.clone(), order);
             book.stats.sent += 1;
         }
+
         let started = self.world.mono();
         let deadline = Deadline::after(&*self.world, RETRY_FOR);
         while !deadline.expired(self.world.mono()) {
@@ -188,10 +190,12 @@ impl Load {
                 return;
             }
             self.book.lock().stats.repeated += 1;
+
             // Jitter around 150 ms, so that orders that failed together are not retried together.
             let pause = 75 + self.world.random() % 150;
             self.world.sleep(Duration::from_millis(pause)).await;
         }
+
         if let Some(order) = self.book.lock().orders.get_mut(&id) {
             order.given_up = true;
         }
@@ -210,6 +214,7 @@ impl Load {
                 continue;
             }
             let Ok(items) = self.dapr.states(&ids).await else { continue };
+
             let mut book = self.book.lock();
             for item in &items {
                 let data = &item["data"];

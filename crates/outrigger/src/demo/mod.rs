@@ -94,6 +94,7 @@ pub(crate) async fn run(args: DemoArgs, world: Arc<dyn World>) -> Result<ExitCod
         }
     };
     screen.end();
+
     let report = match report {
         Ok(report) => report,
         Err(signal) => {
@@ -104,6 +105,7 @@ pub(crate) async fn run(args: DemoArgs, world: Arc<dyn World>) -> Result<ExitCod
     };
     runtime.stop().await;
     runtime.remove_folder(args.keep || !report.as_ref().is_ok_and(AuditReport::clean));
+
     let report = report?;
     report.print();
     Ok(if report.clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -125,6 +127,7 @@ async fn play(
     if let Err(error) = plant_trouble(&dapr).await {
         screen.note(&format!("{error:#}"));
     }
+
     let load = Load::start(runtime.gateway_port(), dapr.clone(), args.rate, world.clone());
     let end = world.mono().plus(Duration::from_secs(args.seconds));
     let mut next_kill = world.mono().plus(CHAOS_EVERY);
@@ -141,6 +144,7 @@ async fn play(
         } else {
             key
         };
+
         let now = world.wall();
         match action {
             Some(Key::KillService) => match runtime.kill_a_service(&**world) {
@@ -163,6 +167,7 @@ async fn play(
             None => {}
         }
     }
+
     load.stop();
     screen.note("no more orders; those under way are finishing");
     settle(&load, screen, &**world).await;

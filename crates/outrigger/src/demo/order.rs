@@ -28,6 +28,7 @@ async fn order(context: OrchestrationContext) -> OrchestratorResult {
         context.call_activity_with_options(name, &order, until_done)
     };
     step("reserve stock").await?;
+
     let payment = step("charge the card").await?;
     let payment: Value = serde_json::from_str(payment.as_deref().unwrap_or_default())?;
     if payment["refused"].is_null() {

@@ -61,6 +61,7 @@ impl ChildRuntime {
         fs::write(folder.join("resources/routes.yaml"), ROUTES)?;
         fs::write(folder.join("demo.yaml"), run_file(&folder, &ports)?)?;
         fs::write(folder.join("resources/components.yaml"), COMPONENTS)?;
+
         let (child, tie) = spawn(&folder, gateway_port)?;
         let mut runtime = Self { child, tie, folder, ports, gateway_port, world };
         runtime.wait_ready().await?;
@@ -228,6 +229,7 @@ fn spawn(folder: &Path, gateway_port: u16) -> Result<(Child, ChildTie)> {
         .kill_on_drop(true)
         .spawn()
         .context("the runtime could not be started")?;
+
     let pid = child.id().context("the runtime has no process id")?;
     let tie = ChildTie::new(pid.try_into()?)?;
     Ok((child, tie))

@@ -51,12 +51,14 @@ impl Screen {
             if args.chaos { ", under chaos" } else { "" },
             folder.display()
         );
+
         let saved =
             if terminal && std::io::stdin().is_terminal() { unbuffered_keys() } else { None };
         let input = saved.is_some().then(tokio::io::stdin);
         if !terminal {
             eprintln!("{title}\n{HEADINGS}");
         }
+
         Self {
             terminal,
             title,
@@ -90,6 +92,7 @@ impl Screen {
             self.plain_ticks += 1;
             return;
         }
+
         let mut frame = String::new();
         if self.drawn_lines > 0 {
             frame.push_str(&format!("\x1b[{}A\x1b[J", self.drawn_lines));
@@ -132,6 +135,7 @@ impl Screen {
             world.sleep(pause).await;
             return None;
         };
+
         let mut pressed = [0_u8; 1];
         tokio::select! {
             biased;

@@ -42,6 +42,7 @@ pub(crate) async fn run(name: &str, world: Arc<dyn World>) -> Result<()> {
     };
     let folder = PathBuf::from(std::env::var_os("DEMO_FOLDER").context("DEMO_FOLDER is not set")?);
     std::fs::write(folder.join(format!("{name}.pid")), std::process::id().to_string())?;
+
     let starts = StartLog::open(&folder)?;
     let dapr = Dapr::new(port("DAPR_HTTP_PORT")?, world.clone());
     let stocks = ITEMS.iter().map(|item| format!("stock-{item}"));
@@ -93,6 +94,7 @@ impl Service {
             }
             _ => Ok((StatusCode::NOT_FOUND, json!({ "error": "no such method" }))),
         };
+
         // After an error response, an event is redelivered and a workflow step is retried.
         let failed =
             |error: anyhow::Error| (StatusCode::BAD_GATEWAY, json!({ "error": error.to_string() }));
@@ -106,6 +108,7 @@ impl Service {
             if step.method == EVENT { (&body["data"], id(body)?) } else { (body, "") };
         self.starts.record(self.world.wall(), step, id(order)?, event)?;
         self.world.sleep(step.takes).await;
+
         let mut tries = 1;
         loop {
             match self.apply(step, order).await {
@@ -143,6 +146,7 @@ impl Service {
             // Starting a workflow that has ended would run it again.
             return Ok(success());
         }
+
         // The SDK does not give an activity its trace, so that travels in the input.
         let mut input = order.clone();
         input["traceparent"] = TRACEPARENT.try_with(String::clone).unwrap_or_default().into();
@@ -195,6 +199,7 @@ impl Service {
         if self.dapr.state(&done).await?.is_some() {
             return Ok(success());
         }
+
         let account = ledger_key(id);
         let _alone = self.lock(&account).await?;
         let ledger = self.dapr.state(&account).await?;

@@ -102,6 +102,7 @@ impl Executions {
                 starts.entry((order, step, event)).or_default().push(at.parse().unwrap_or(0));
             }
         }
+
         let mut counts = Self { kills: kills.len(), ..Self::default() };
         for (&(order, step, _), times) in &starts {
             counts.counts[step].0 += 1;
@@ -115,6 +116,7 @@ impl Executions {
                 counts.too_often.push(format!("{order}: '{name}' started {times} times"));
             }
         }
+
         let mut asked = BTreeMap::<_, usize>::new();
         starts.keys().for_each(|&(order, step, _)| *asked.entry((order, step)).or_default() += 1);
         let repeated = starts.iter().filter(|(_, times)| times.len() > 1);

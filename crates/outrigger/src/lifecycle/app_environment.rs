@@ -78,10 +78,12 @@ pub(crate) fn with_settings(command: &Command, settings: &AppSettings) -> Comman
         ours.extend(channel.port.map(|port| ("APP_PORT", port.to_string())));
         ours.extend(settings.app_token.clone().map(|token| ("APP_API_TOKEN", token)));
     }
+
     ours.extend(settings.api.api_token.clone().map(|token| ("DAPR_API_TOKEN", token)));
     if !settings.namespace.is_empty() {
         ours.push(("NAMESPACE", settings.namespace.clone()));
     }
+
     let mut command = command.clone();
     for (name, value) in ours {
         command.env.entry(name.to_owned()).or_insert(value);

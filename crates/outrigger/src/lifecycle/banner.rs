@@ -40,6 +40,7 @@ pub(super) fn head(
                 }
                 Some(FolderRole::Holds) | None => String::new(),
             };
+
             let kept = match ClusterFile::read(folder) {
                 Ok(Some(node)) => format!(
                     "node {} of a cluster; `outrigger cluster status` shows all",
@@ -50,6 +51,7 @@ pub(super) fn head(
             format!("{} ({shared}{kept})", data_dir::show(folder, &options.environment))
         }
     };
+
     let mut out = format!("\n  Outrigger {}  data {data}\n\n", env!("CARGO_PKG_VERSION"));
     match sidecars {
         [sidecar] => one_app(&mut out, sidecar),
@@ -61,6 +63,7 @@ pub(super) fn head(
     for moved in sidecars.iter().flat_map(|sidecar| &sidecar.ports().moved) {
         line(&mut out, "", moved);
     }
+
     let components = node.component_summary();
     // Lines end between components, so that they fit 80 columns.
     let mut lists = vec![String::new()];
@@ -71,6 +74,7 @@ pub(super) fn head(
             None => lists.push(component.to_owned()),
         }
     }
+
     for (at, list) in lists.iter().enumerate() {
         line(&mut out, if at == 0 { "Components" } else { "" }, list.trim_end());
     }

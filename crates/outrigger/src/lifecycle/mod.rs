@@ -75,6 +75,7 @@ pub(crate) async fn run(
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
     let pre_stop = pre_stop::Listener::bind(&options.environment)?;
+
     // A standby waits in its start for as long as all is well, so its stop is no failure.
     let may_stop_early = options.as_daprd || matches!(launch.node.data, DataLocation::Database(_));
     let mut runtime = tokio::select! {
@@ -83,6 +84,7 @@ pub(crate) async fn run(
             return Ok(if may_stop_early { ExitCode::SUCCESS } else { signal.exit().into() });
         }
     };
+
     let reason = tokio::select! {
         reason = runtime.until_shutdown(Some(&mut signals)) => reason,
         () = pre_stop.called() => {
@@ -155,12 +157,14 @@ pub(crate) async fn start(
     node.check_names(launch.subject())?;
     node.open_store().await?;
     node.reserve_ports(launch.apps.iter().map(|app| &app.settings));
+
     let sidecars = tokio::select! {
         biased;
         // From then on the store refuses this process, so a start that waits for it would never end.
         failure = node.until_component_moves() => return Err(failure),
         sidecars = Box::pin(start_sidecars(&node, launch, options.when_taken)) => sidecars?,
     };
+
     let console = node.serve_console(options.banner)?;
     if options.banner {
         let console =
@@ -172,6 +176,7 @@ pub(crate) async fn start(
     if options.as_dapr {
         banner::as_dapr(launch, &sidecars);
     }
+
     let processes = Processes::start(launch, &sidecars, &options, world)?;
     let mut ready_line = if options.as_dapr { banner::dapr_ready_line(launch) } else { None };
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
@@ -180,6 +185,7 @@ pub(crate) async fn start(
             dapr_output::print(Mark::Success, line);
         }
     }
+
     let announcement =
         announce(launch, &sidecars, &options, &node, console.map(|(url, _)| url), world);
     node.watch_resources();
@@ -240,6 +246,7 @@ async fn report_when_ready(
             dapr_output::print(Mark::Info, &running);
         }
     }
+
     if let Some(line) = output.ready_line {
         dapr_output::print(Mark::Success, line);
     }
@@ -318,6 +325,7 @@ impl StartedRuntime {
         if self.options.banner && matches!(reason, ShutdownReason::Signal(_)) {
             banner::show("\n  shutting down gracefully; a second signal stops at once\n");
         }
+
         let code = match reason {
             ShutdownReason::Apps(code) => Exit::App(code),
             ShutdownReason::StoreFailed => Exit::StoreFailed,
@@ -326,6 +334,7 @@ impl StartedRuntime {
                 Exit::App(self.processes.failed())
             }
         };
+
         let settings = self.node.settings().clone();
         if let (Some(block), ShutdownReason::Signal(_)) = (settings.block, reason) {
             tracing::info!(
@@ -340,6 +349,7 @@ impl StartedRuntime {
             tracing::info!(scope = "dapr.runtime", "{why}, entering shutdown...");
         }
         self.node.leave();
+
         // After a store failure, exit quickly: the other processes that share the store take over the work.
         let has_store_failed = reason == ShutdownReason::StoreFailed;
         let grace = if has_store_failed { Duration::from_secs(1) } else { settings.grace };
@@ -348,6 +358,7 @@ impl StartedRuntime {
         let left_or_ms =
             |ms_min| deadline.remaining(world.mono()).max(Duration::from_millis(ms_min));
         let step_max = if app_exit.is_some() { DRAIN_AFTER_APP_EXIT } else { Duration::MAX };
+
         if let Some(signals) = app_exit {
             drain_until_app_exits(&self.node, &*world, deadline, signals).await;
         } else if !has_store_failed {
@@ -359,12 +370,14 @@ impl StartedRuntime {
             // remaining time, so that a stuck call does not prevent a graceful shutdown.
             self.node.finish_calls(Deadline::after(&*world, left_or_ms(0) / 2)).await;
         }
+
         self.processes.stop(left_or_ms(500)).await;
         self.node.stop_serving(Deadline::after(&*world, left_or_ms(3_000).min(step_max))).await;
         self.node
             .finish_publishing(Deadline::after(&*world, left_or_ms(1_000).min(step_max)))
             .await;
         self.node.flush_spans(left_or_ms(1_000).min(step_max)).await;
+
         // Not shortened: its brokers may have events in flight at other instances that are draining too.
         self.node.close_store(left_or_ms(1_000)).await;
         drop(self.announcement.take());
@@ -374,6 +387,7 @@ impl StartedRuntime {
         if self.options.as_dapr {
             self.processes.print_exited();
         }
+
         let unfinished = world.end(Duration::from_secs(2)).await;
         if !unfinished.is_empty() {
             tracing::debug!(tasks = unfinished.join(", "), "shut down with unfinished tasks");
@@ -401,6 +415,7 @@ async fn drain_until_app_exits(
         }
         _ = signals.end() => {}
     }
+
     // The deadline may be an hour away, and what still waits for the app will never finish.
     let soon = Deadline::after(world, DRAIN_AFTER_APP_EXIT);
     if within(world, soon, drain).await.is_err() {
@@ -418,6 +433,7 @@ fn store_failed(node: &Node, reason: &str) -> Failure {
         DataLocation::Database(_) => failure.at("--store postgres://..."),
         DataLocation::Memory => failure,
     };
+
     let failure = failure.why(reason);
     if matches!(node.settings().data, DataLocation::Host(_)) {
         return failure.help("start this runtime again: it then goes on from what the store has");
@@ -461,6 +477,7 @@ fn announce(
             .filter_map(|path| path.canonicalize().ok())
             .collect(),
     });
+
     let running = Running {
         pid,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -476,6 +493,7 @@ fn announce(
         apps: apps.collect(),
         console,
     };
+
     let folder = running::folder(&options.environment);
     let announcement = Announcement::write(&folder, running)
         .inspect_err(|error| tracing::debug!(%error, folder = %folder.display(), "this runtime will not be listed"))

@@ -130,11 +130,13 @@ impl Processes {
                 gone: Arc::default(),
             };
             slots.push(slot.clone());
+
             let Some(command) = &app.command else {
                 let find = discover(Arc::clone(sidecar), Arc::clone(world));
                 drop(world.spawn("app discovery", Box::pin(find)));
                 continue;
             };
+
             let log = log(app, prefix(index, width, launch, options), &**world)?;
             let command = with_environment(command, app, sidecar);
             let process = Process::start(
@@ -146,6 +148,7 @@ impl Processes {
             slot.pid.store(process.pid(), Ordering::Release);
             describe(sidecar, &command.line, process.pid());
             started += 1;
+
             let supervisor = Supervisor {
                 command,
                 log,
@@ -201,6 +204,7 @@ impl Processes {
             return false;
         }
         let Some(slot) = self.slots.get(index).cloned() else { return true };
+
         let node = Arc::clone(node);
         let sender = self.sender.clone();
         let as_dapr = self.as_dapr;
@@ -262,6 +266,7 @@ impl Supervisor {
                 self.report_exit(ending);
                 return self.end(ending, ExitCause::Spontaneous).await;
             }
+
             if self.world.mono().since(began) > RECOVERED {
                 backoff.reset();
             }
@@ -316,6 +321,7 @@ impl Supervisor {
                 () = self.world.sleep(pause) => {}
                 _ = stop_requested(&mut self.stop) => return None,
             }
+
             let log = Arc::clone(&self.log);
             let world = Arc::clone(&self.world) as _;
             match Process::start(&self.command, &withheld_variables(), log, world) {
@@ -392,6 +398,7 @@ async fn discover(sidecar: Arc<Sidecar>, world: Arc<TokioWorld>) {
         "application protocol: {}. waiting on port {port}. This will block until the app is listening on that port.",
         channel.protocol
     );
+
     let wanted = AppPort::Known { host: channel.address.clone(), port };
     wait_for_port(&wanted, &*world).await;
     tracing::info!(scope = "dapr.runtime", app_id, "application discovered on port {port}");

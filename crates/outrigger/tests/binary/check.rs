@@ -36,6 +36,7 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
         right.status.success() && stdout(&right).contains("to shop: needs an API key"),
         "{right:?}"
     );
+
     for (right, wrong) in [
         ("HTTPRoute", "HTTPRoutes"),
         ("networking.", ""),
@@ -66,6 +67,7 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
             "{wrong}: {started:?}"
         );
     }
+
     for (right, rewriting) in [
         (
             "filters: [",
@@ -83,6 +85,7 @@ fn a_guard_that_is_lost_beside_an_open_route_is_refused() {
             "{checked:?}"
         );
     }
+
     // Another host that opens the path by name has made an exception.
     sandbox.file("resources/private.yaml", GUARDED);
     let internal = GUARDED
@@ -132,6 +135,7 @@ fn check_doctor_and_the_start_show_the_same_finding() {
     for shown in [stdout(&checked), stdout(&sandbox.output(&["doctor"]))] {
         assert!(shown.contains(finding) && shown.contains("Did you mean shop?"), "{shown}");
     }
+
     let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
     running.until(finding);
     let policy = "{apiVersion: dapr.io/v1alpha1, kind: WorkflowAccessPolicy, metadata: {name: a}, scopes: [Shop]}";
@@ -171,6 +175,7 @@ fn a_guard_holds_for_another_case_and_follows_the_files_of_its_contract() {
         "api/shop.yaml",
         "{openapi: 3.0.3, paths: {/Admin: {get: {parameters: [{$ref: parts/limit.yaml}]}}}}",
     );
+
     let require = |name: &str| {
         sandbox.file(
             "api/parts/limit.yaml",
@@ -178,6 +183,7 @@ fn a_guard_holds_for_another_case_and_follows_the_files_of_its_contract() {
         )
     };
     require("first");
+
     let mut running = sandbox.start(&["gateway", "--ephemeral"]);
     running.until("Status: Running");
     assert_eq!(http(port, "DELETE", "/Admin", "").status, 403);
@@ -209,6 +215,7 @@ fn two_claim_check_stores_of_one_broker_are_found() {
         );
         sandbox.file(&format!("{app}/bus.yaml"), &broker);
     };
+
     let app = |id| {
         format!("{{appID: {id}, appDirPath: ., resourcesPath: {id}, command: [sleep, '600']}}")
     };
@@ -234,6 +241,7 @@ fn each_app_is_reloaded_or_refused_for_its_own_files() {
     sandbox.file("dapr.yaml", &format!("version: 1\napps: [{}, {}]", app("shop"), app("billing")));
     sandbox.file("shop/a.yaml", "---");
     sandbox.file("billing/a.yaml", &policy("a", "billing"));
+
     let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
     running.until("eady");
     sandbox.file("shop/a.yaml", "broken: [");
@@ -310,11 +318,13 @@ fn a_refused_reload_leaves_the_broker_as_it_was() {
         );
         component("pubsub.outrigger", &entries)
     };
+
     let files_in =
         |folder| std::fs::read_dir(sandbox.path().join(folder)).map_or(0, Iterator::count);
     sandbox.file("resources/a.yaml", &broker("old"));
     let (mut running, port) =
         sandbox.sidecar(&["--resources-path", "resources", "--data-dir", "data"]);
+
     // This fails only when it is built, which is after the broker.
     let binding = component("bindings.cron", "{name: schedule, value: never}");
     sandbox.file("resources/a.yaml", &(broker("new") + &binding));
@@ -341,6 +351,7 @@ fn the_gateway_of_a_run_file_takes_the_tokens_of_its_apps_and_not_their_middlewa
     );
     sandbox.file("resources/routes.yaml", ROUTES);
     sandbox.file("resources/private.yaml", GUARDED);
+
     let checked = sandbox.command(&["check", "-f", "dapr.yaml"]).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
     let has_token = |line: &str| line.contains("gateway") && line.contains("API token: set");

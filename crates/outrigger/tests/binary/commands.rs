@@ -15,12 +15,14 @@ fn state_commands_work_against_a_running_runtime() {
     assert_eq!(clash.status.code(), Some(4), "{}", stderr(&clash));
     let unknown = run(&["state", "get", "nostore", "k"]);
     assert_eq!(unknown.status.code(), Some(3));
+
     let absent = run(&["invoke", "nobody", "hello"]);
     assert_eq!(absent.status.code(), Some(3), "{}", stderr(&absent));
     assert!(stderr(&unknown).contains("ERR_STATE_STORE_NOT_FOUND"), "{}", stderr(&unknown));
     assert_eq!(run(&["state", "delete", "statestore", "k"]).status.code(), Some(0));
     assert_eq!(run(&["state", "get", "statestore", "k"]).status.code(), Some(3));
     assert_eq!(run(&["publish", "pubsub", "orders", r#"{"id":7}"#]).status.code(), Some(0));
+
     let metadata = run(&["metadata", "-o", "json"]);
     let metadata: serde_json::Value = serde_json::from_slice(&metadata.stdout).unwrap();
     assert_eq!(metadata["id"], "app");
@@ -51,6 +53,7 @@ fn configuration_can_be_edited_without_a_runtime() {
     };
     let set = run(&["config", "set", "configstore", "orderId1=101", "--json"]);
     assert!(set.contains(r#""value":"101""#), "{set}");
+
     run(&["config", "set", "configstore", "orderId1=102"]);
     run(&["config", "rollback", "configstore", "orderId1"]);
     let got = run(&["config", "get", "configstore", "orderId1", "--json"]);
@@ -70,6 +73,7 @@ fn flags_can_be_edited_without_a_runtime() {
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: settings}\n\
                      spec: {type: configuration.outrigger, version: v1}\n";
     sandbox.file("resources/settings.yaml", component);
+
     let run = |arguments: &[&str]| {
         let output = sandbox.output(&[&["flag"], arguments].concat());
         (output.status.code(), stdout(&output), stderr(&output))
@@ -132,6 +136,7 @@ spec:
   targets:
     apps: {cart: {timeout: patient, rateLimit: hundred}}
 ";
+
     let file = sandbox.file("resources/policies.yaml", resource);
     let explain = |more: &[&str]| {
         let arguments = [&["policy", "explain", "cart", "-o", "json"], more].concat();
@@ -140,6 +145,7 @@ spec:
     };
     let (code, printed, complaint) = explain(&["--call-timeout", "7s"]);
     assert_eq!(code, Some(0), "{complaint}");
+
     let rows: Vec<serde_json::Value> = serde_json::from_str(&printed).unwrap();
     let parts: Vec<&str> = rows.iter().map(|row| row["part"].as_str().unwrap()).collect();
     assert_eq!(parts, ["end", "overall", "rate", "attempt", "reconnect"]);
@@ -205,6 +211,7 @@ fn doctor_reports_an_invalid_resource() {
         "0",
     ]);
     assert_eq!(well.status.code(), Some(0), "{}", stdout(&well));
+
     sandbox.file("resources/bad.yaml", "kind: [\n");
     let ill = sandbox.output(&["doctor", "--data-dir", "data"]);
     assert_eq!(ill.status.code(), Some(10), "{}", stdout(&ill));
@@ -228,6 +235,7 @@ fn commands_reach_a_runtime_that_has_sockets_instead_of_ports() {
         let published = sandbox.output(&["publish", "pubsub", "orders", &event, "--app-id", app]);
         assert_eq!(published.status.code(), Some(0), "{}", stderr(&published));
     }
+
     let tail = ["topic", "tail", "pubsub", "orders", "-n", "1"];
     let tail = sandbox.output(&[&tail[..], &sockets[..]].concat());
     assert_eq!(tail.status.code(), Some(0), "{}", stderr(&tail));
@@ -243,6 +251,7 @@ fn topic_tail_consumes_nothing() {
         let event = format!(r#"{{"n":{number}}}"#);
         assert_eq!(sandbox.output(&["publish", "pubsub", "orders", &event]).status.code(), Some(0));
     }
+
     // Twice, to show that the first tail consumed nothing.
     for _ in 0..2 {
         let tail = sandbox.output(&["topic", "tail", "pubsub", "orders", "-n", "3"]);

@@ -38,6 +38,7 @@ fn every_route_is_tried_with_every_role_and_from_other_sites() {
         "--console-port",
         &console.to_string(),
     ]);
+
     let roles = [(Role::Metrics, "metrics"), (Role::Read, "read"), (Role::Write, "write")];
     let tokens = roles
         .map(|(role, name)| (role, command(&sandbox, &["console", "token", name, "--role", name])));
@@ -58,6 +59,7 @@ fn every_route_is_tried_with_every_role_and_from_other_sites() {
             });
             assert_eq!(refusal, expected, "{request:?} as {role:?}");
         }
+
         let only_reads = request.0 == "GET"
             || ["state/{store}/query", "workflow-batches/{verb}/count"].contains(&route.path);
         assert!(
@@ -70,6 +72,7 @@ fn every_route_is_tried_with_every_role_and_from_other_sites() {
                     .iter()
                     .any(|api| route.path.starts_with(api))
         );
+
         let known = format!("authorization: Bearer {write}\r\n");
         for (headers, status) in [
             ("host: localhost\r\n".to_owned(), 401),
@@ -128,6 +131,7 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
     for _ in 0..6 {
         assert_eq!(http(shop, "POST", "/v1.0/invoke/till/method/pay", "").status, 500);
     }
+
     let counted = || {
         let edges = get("-/v1.0-alpha1/insight/edges?byOperation=true")["edges"].take();
         let line = |it: &Value| {
@@ -158,6 +162,7 @@ fn trouble_in_one_process_shows_in_the_console_and_commands_of_another() {
         matches!(&edges.as_array().unwrap()[..], [only] if only["target"] == "till"),
         "{edges}"
     );
+
     let problems = get("-/v1.0-alpha1/problems").to_string();
     let doctor = command(&sandbox, &["doctor"]);
     for what in ["the callee till is away", "the SLO pay is at risk"] {
@@ -176,6 +181,7 @@ fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
     let resources = ["--resources-path", resources.parent().unwrap().to_str().unwrap()];
     let subscription = "{apiVersion: dapr.io/v2alpha1, kind: Subscription, metadata: {name: s}, spec: {pubsubname: bus, topic: t, routes: {default: /t}}}";
     sandbox.file("resources/subscription.yaml", subscription);
+
     let (_watcher, api) =
         sandbox.sidecar(&[&resources[..], &["--metrics-port", &metrics.to_string()]].concat());
     let (mail, _) = sandbox
@@ -184,11 +190,13 @@ fn the_backlog_of_a_stopped_app_is_found_under_its_consumer_id() {
         stdout(&sandbox.output(&["topic", "show", "bus", "t", "-a", "app"]))
             .contains("mail-readers")
     });
+
     let delete = ["topic", "delete-group", "bus", "t", "mail-readers", "-a", "app"];
     eventually("the other process", || {
         http(api, "GET", "/v1.0-alpha1/registry/mail", "").body.contains("mail")
     });
     assert!(stderr(&sandbox.output(&delete)).contains("ERR_CONSUMER_GROUP_IN_USE"));
+
     mail.stop();
     assert_eq!(http(api, "POST", "/v1.0/publish/bus/t", "1").status, 204);
     let backlog = |app: &str| {
@@ -206,6 +214,7 @@ fn a_failing_cron_binding_is_a_problem_whose_app_is_found_in_its_namespace() {
     let sandbox = Sandbox::new();
     let cron = "{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {name: tick}, spec: {type: bindings.cron, version: v1, metadata: [{name: schedule, value: '@every 100ms'}, {name: direction, value: input}]}}";
     sandbox.file("r/cron.yaml", cron);
+
     let app = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = app.local_addr().unwrap().port().to_string();
     crate::harness::spawn(move || {
@@ -217,6 +226,7 @@ fn a_failing_cron_binding_is_a_problem_whose_app_is_found_in_its_namespace() {
             ));
         }
     });
+
     let (_prod, _) = sandbox.sidecar(&["--namespace", "prod"]);
     let (_stage, stage) =
         sandbox.sidecar(&["--namespace", "stage", "--resources-path", "r", "--app-port", &port]);

@@ -39,6 +39,7 @@ fn run_prints_the_lines_that_tutorials_expect() {
     let mut attempts = std::iter::repeat_with(|| output(&sandbox, &line)).take(1_000);
     let ended = attempts.find(|ended| !stderr(ended).contains("OUTR-0004")).unwrap();
     assert_eq!(ended.status.code(), Some(0), "{}", stderr(&ended));
+
     let printed = stdout(&ended);
     assert_lines_in_order(
         &printed,
@@ -82,12 +83,14 @@ fn one_app_of_a_run_file_can_be_stopped() {
     let mut run = command(&sandbox, &["run", "-f", "-", "--ephemeral", "--app-id", "ignored"]);
     // The user who started the runtime can stop it without the API token.
     run.env("DAPR_API_TOKEN", "secret");
+
     let mut run =
         run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     run.stdin.take().unwrap().write_all(file.as_bytes()).unwrap();
     eventually("both serve", || {
         stdout(&output(&sandbox, &["list", "-o", "name"])) == "one\nother\n"
     });
+
     let stopped = output(&sandbox, &["stop", "--app-id", "one"]);
     assert_eq!(
         stdout(&stopped),
@@ -99,10 +102,12 @@ fn one_app_of_a_run_file_can_be_stopped() {
     assert_eq!(stdout(&output(&sandbox, &["list", "-o", "name"])), "other\n");
     assert_eq!(set(other, "k", "1"), 401);
     assert_eq!(output(&sandbox, &["stop", "--app-id", "other"]).status.code(), Some(0));
+
     let ended = run.wait_with_output().unwrap();
     assert_eq!(ended.status.code(), Some(0));
     let printed = stdout(&ended);
     assert_lines_in_order(&printed, &["should be configured in the run file instead: app-id"]);
+
     for id in ["one", "other"] {
         let started = format!("Started Dapr with app id \"{id}\". HTTP Port: ");
         let started = [format!("Validating config and starting app \"{id}\""), started];
@@ -126,6 +131,7 @@ fn the_named_app_stops_after_an_earlier_one_has_stopped() {
     let mut run =
         run.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     run.stdin.take().unwrap().write_all(file.as_bytes()).unwrap();
+
     let listed = || stdout(&output(&sandbox, &["list", "-o", "name"]));
     eventually("all serve", || listed() == "a\nb\nc\n");
     let left = ["a", "c", "b"].map(|id| {
@@ -147,6 +153,7 @@ fn a_run_file_is_stopped_by_its_folder() {
              - {{appID: same, appDirPath: ., command: [sh, -c, \"{script}\"]}}\n"
         ),
     );
+
     let mut running = crate::harness::start(command(&sandbox, &["run", "-f", ".", "--ephemeral"]));
     running.until("== APP - same == variable both");
     running.until("== APP - same == variable both");
@@ -155,6 +162,7 @@ fn a_run_file_is_stopped_by_its_folder() {
     let port = u16::try_from(port["httpPort"].as_u64().unwrap()).unwrap();
     let secret = try_http(port, "GET", "/v1.0/secrets/secretstore/TOLD", "").unwrap();
     assert_eq!(secret.body, r#"{"TOLD":"both"}"#);
+
     let stopped = output(&sandbox, &["stop", "-f", "."]);
     assert!(stdout(&stopped).contains("Dapr and app processes stopped successfully"));
     assert_eq!(running.end().0, 0);
@@ -177,6 +185,7 @@ fn publish_works_and_unneeded_commands_print_an_explanation() {
         "{}",
         stderr(&published)
     );
+
     for (word, code) in
         [("init", 0), ("uninstall", 0), ("upgrade", 0), ("dashboard", 1), ("logs", 1)]
     {
@@ -206,6 +215,7 @@ fn the_commands_for_workflows_have_the_names_of_daprs() {
     for id in ["b", "c"] {
         run(&format!("workflow terminate {id}"));
     }
+
     let ended = run("workflow list --filter-status TERMINATED --filter-name order -m 1h -o ids");
     assert_eq!(ended, "c\nb\n");
     assert_eq!(run("workflow purge --all-older-than 1h"), "");
@@ -226,6 +236,7 @@ fn the_scheduler_command_reaches_the_jobs_of_running_apps() {
     for name in ["nightly-report", "other", "third"] {
         run(&format!("job add {name} --due 1h"));
     }
+
     run("scheduler delete app/app/other");
     assert_eq!(run("scheduler list -o name"), "app/app/nightly-report\napp/app/third\n");
     assert_eq!(run("scheduler list --filter actor -o name"), "");

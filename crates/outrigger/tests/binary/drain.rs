@@ -19,6 +19,7 @@ signal.signal(signal.SIGTERM, save)
 print('up', flush=True)
 while True: time.sleep(1)
 "#;
+
     let script = sandbox.file("app.py", script);
     let arguments = crate::run::quiet(
         &port,
@@ -27,6 +28,7 @@ while True: time.sleep(1)
     let mut running = sandbox.start(&arguments);
     running.until("| up");
     running.signal(Signal::SIGTERM);
+
     let (code, printed) = running.end();
     assert_eq!(code, 0, "{printed}");
     assert!(printed.contains("saved 204"), "{printed}");
@@ -47,6 +49,7 @@ fn a_blocked_shutdown_keeps_serving() {
     ]);
     running.signal(Signal::SIGTERM);
     running.until("Blocking graceful shutdown for");
+
     // The line is logged just before readiness ends.
     while http(port, "GET", "/v1.0/healthz", "").status == 204 {}
     assert_eq!(http(port, "GET", "/v1.0/healthz", "").status, 500);
@@ -80,6 +83,7 @@ fn a_signal_during_the_start_is_no_failure_for_daprd() {
         command.args(verb).args(["--app-id", "a", "--store", &address]);
         command.current_dir(sandbox.path()).env_clear().env("HOME", sandbox.path());
         command.env("OUTRIGGER_CLUSTER_SECRET", "a secret of over thirty-two characters");
+
         let running = crate::harness::start(command);
         store.set_nonblocking(true).unwrap();
         let mut connection = None;
@@ -116,11 +120,13 @@ fn a_pulled_event_can_be_settled_during_shutdown() {
     for body in ["1", "2"] {
         assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/t", body).status, 204);
     }
+
     let receipt = post(port, "receive", "{}")["events"][0]["receipt"].clone();
     running.signal(Signal::SIGTERM);
     // This returns when pulling has stopped, which is a moment after the health check begins to fail.
     http(port, "POST", "/v1.0-alpha1/topics/pubsub/empty/receive", r#"{"waitInSeconds": 60}"#);
     assert_eq!(post(port, "receive", "{}")["events"].to_string(), "[]");
+
     let settled =
         post(port, "settle", &format!(r#"{{"receipts": [{receipt}], "status": "SUCCESS"}}"#));
     assert_eq!((&*settled["unknown"].to_string(), running.end().0), ("[]", 0));

@@ -149,6 +149,7 @@ fn an_encrypted_store_starts_without_keys_only_on_purpose() {
             );
             sandbox.file("resources/store.yaml", &text);
         };
+
         let saves = || {
             let (running, port) = sandbox.sidecar(&FLAGS);
             assert_eq!(set(port, "card", "1"), 204, "{kind}");
@@ -206,6 +207,7 @@ fn rotate_with_a_pending_write(keys: &[&str]) {
     let (running, port) = sandbox.sidecar(&FLAGS);
     // The pause after a flush holds the next write back.
     assert_eq!(set(port, "a", "1"), 204);
+
     (0..5_000).find(|_| http(port, "GET", "/v1.0/state/db/a", "").status == 200);
     assert_eq!(set(port, "b", "2"), 204);
     drop(running);
@@ -246,13 +248,16 @@ fn an_event_in_the_embedded_outbox_with_the_old_key_stops_the_rotation() {
             ];
             component(&sandbox, name, "state.outrigger", &[&entries, more].concat());
         };
+
         let reencrypt =
             |name| sandbox.output(&[["state", "reencrypt", name, "--app-id=app"], FLAGS].concat());
         declare("db", &old, &new, &[]);
+
         let (running, port) = sandbox.sidecar(&[&FLAGS[..], &["--components=real"]].concat());
         let upsert = json!({"operation": "upsert", "request": {"key": "k", "value": 1, "metadata": metadata}});
         let body = json!({"operations": [upsert]}).to_string();
         assert_eq!(http(port, "POST", "/v1.0/state/db/transaction", &body).status, 204);
+
         let done = reencrypt("db");
         assert!(done.status.success(), "an event with the primary key may wait: {done:?}");
         drop(running);
@@ -280,6 +285,7 @@ fn a_copy_does_not_miss_the_pending_writes_of_a_cache() {
     for name in ["db", "copy", "unrelated"] {
         component(&sandbox, name, "state.outrigger", &[]);
     }
+
     // The pause after a flush holds the next write back.
     let start_and_flush = |key: &str| {
         let (running, port) = sandbox.sidecar(&FLAGS);
@@ -315,6 +321,7 @@ fn a_running_runtime_without_keys_stops_writing_once_another_encrypts() {
     declare(&sandbox, "statestore", &[]);
     let (_plain, plain_port) = sandbox.sidecar(&[&FLAGS[..], &["--hot-reload=false"]].concat());
     assert_eq!(set(plain_port, "a", "1"), 204);
+
     declare(&sandbox, "statestore", &["key"]);
     let (_encrypting, port) = sandbox.sidecar(&FLAGS);
     assert_eq!(set(port, "b", "2"), 204);
@@ -331,6 +338,7 @@ fn a_counter_is_copied_there_and_back() {
     sandbox.file("resources/keys.yaml", SECRETS);
     declare(&sandbox, "statestore", &[]);
     declare(&sandbox, "copy", &["key"]);
+
     let (_running, port) = sandbox.sidecar(&FLAGS);
     let counter = |method, store: &str| {
         http(port, method, &format!("/v1.0-alpha1/counters/{store}/c"), r#"{"add": 5}"#).body
@@ -356,6 +364,7 @@ fn each_of_many_counters_is_copied_or_kept_as_a_whole() {
     sandbox.file("resources/keys.yaml", SECRETS);
     declare(&sandbox, "statestore", &[]);
     declare(&sandbox, "copy", &[]);
+
     let (_running, port) = sandbox.sidecar(&FLAGS);
     let counter = |method, path: &str| {
         http(port, method, &format!("/v1.0-alpha1/counters/{path}"), r#"{"add": 5}"#).body

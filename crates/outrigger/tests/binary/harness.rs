@@ -73,6 +73,7 @@ impl Sandbox {
         }
         arguments.extend(["--dapr-grpc-port", "0"]);
         arguments.extend(more);
+
         let mut running = self.start(&arguments);
         running.until("dapr initialized. Status: Running.");
         (running, http.parse().unwrap())
@@ -210,6 +211,7 @@ pub(crate) fn try_http_with(
         body.len()
     );
     socket.write_all(request.as_bytes()).ok()?;
+
     let mut response = String::new();
     socket.read_to_string(&mut response).ok()?;
     let (head, body) = response.split_once("\r\n\r\n")?;

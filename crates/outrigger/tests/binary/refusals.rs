@@ -70,6 +70,7 @@ fn a_data_folder_that_cannot_be_written() {
         assert!(printed.contains("OUTR-0011") || printed.contains("OUTR-0008"), "{printed}");
         return;
     }
+
     let sandbox = Sandbox::new();
     let folder = sandbox.path().join("data");
     std::fs::create_dir(&folder).unwrap();
@@ -106,6 +107,7 @@ fn a_type_that_is_not_served_yet() {
     {
         assert!(printed.contains(part), "{part} in {printed}");
     }
+
     // With `ignoreErrors`, the component is left out.
     sandbox.file(
         "resources/memcached.yaml",
@@ -114,6 +116,7 @@ fn a_type_that_is_not_served_yet() {
     let (running, _) = sandbox.sidecar(&["--ephemeral", "--resources-path", "resources"]);
     let (_, printed) = running.stop();
     assert!(printed.contains("left out"), "{printed}");
+
     // A component that is not served does not prevent the start, and calls to it return the reason.
     let wasm = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata:\n  name: tick\nspec:\n  type: bindings.wasm\n";
     sandbox.file("parts/tick.yaml", wasm);
@@ -125,6 +128,7 @@ fn a_type_that_is_not_served_yet() {
     );
     let (_, printed) = running.stop();
     assert!(printed.contains("warning OUTR-0012: tick (bindings.wasm) is left out"), "{printed}");
+
     // With `--components=embedded`, the embedded store serves it.
     sandbox.file("resources/memcached.yaml", MEMCACHED);
     let (running, port) =
@@ -181,6 +185,7 @@ fn a_typo_that_would_disable_access_control() {
     {
         assert!(printed.contains(part), "{part} in {printed}");
     }
+
     // The same typo on a reload: the old rules stay.
     sandbox.file("guard.yaml", GUARD);
     let (mut running, _) = sandbox.sidecar(&["--ephemeral", "--config", "guard.yaml"]);
@@ -221,6 +226,7 @@ fn daprd_has_no_default_components() {
         .current_dir(sandbox.path())
         .env_clear()
         .env("HOME", sandbox.path());
+
     let mut running = crate::harness::start(command);
     running.until("dapr initialized. Status: Running.");
     let response =
@@ -250,12 +256,14 @@ fn a_sidecar_can_do_without_default_components_and_empty_secrets() {
             .env("HOME", sandbox.path());
         crate::harness::start(command)
     };
+
     sandbox.file(
         "store.yaml",
         "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: store}\n\
          spec: {type: state.in-memory, metadata: [{name: actorStateStore, secretKeyRef: {name: s}}]}\n",
     );
     sidecar(&["--resources-path=store.yaml", "--require-secrets"]).until("error[OUTR-0124]");
+
     let mut running = sidecar(&["--default-components=false"]);
     running.until("dapr initialized. Status: Running.");
     let response = crate::harness::http(port, "GET", "/v1.0/state/statestore/k", "");
@@ -267,6 +275,7 @@ fn two_components_of_one_name() {
     let sandbox = Sandbox::new();
     sandbox.file("resources/a.yaml", MEMCACHED);
     sandbox.file("resources/b.yaml", &MEMCACHED.replace("state.memcached", "state.in-memory"));
+
     let arguments = sidecar(&[
         "--dapr-http-port",
         "0",
@@ -309,6 +318,7 @@ fn invalid_flags() {
         assert_eq!(exit, 2, "{printed}");
         assert!(printed.contains(code), "{printed}");
     }
+
     let (exit, printed) = refused(&sandbox, &["sidecar", "--no-such-flag"]);
     assert_eq!(exit, 2, "{printed}");
     let (exit, printed) =
@@ -346,6 +356,7 @@ fn a_secret_store_may_refer_to_one_in_a_later_file() {
         &store("inner", "secretKeyRef: {name: file, key: file}", ", auth: {secretStore: outer}"),
     );
     sandbox.file("r/z.yaml", &store("outer", "value: outer.json", ""));
+
     let (_running, port) = sandbox.sidecar(&["--ephemeral", "--resources-path", "r"]);
     assert!(
         crate::harness::http(port, "GET", "/v1.0/secrets/inner/colour", "").body.contains("blue")

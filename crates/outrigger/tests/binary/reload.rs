@@ -92,6 +92,7 @@ fn a_workflow_access_policy_holds_in_other_runtimes() {
         sandbox.file("resources/policy.yaml", &text)
     };
     policy("get");
+
     let shared = ["--data-dir", "data", "--resources-path", "resources"];
     let (_caller, port) = sandbox.sidecar(&shared);
     let pay_port = free_port();
@@ -102,12 +103,14 @@ fn a_workflow_access_policy_holds_in_other_runtimes() {
     let lists =
         |port| http(port, "GET", "/v1.0/metadata", "").body.contains(r#"[{"name":"guard"}]"#);
     assert!(lists(pay_port) && !lists(port));
+
     let start = || http(port, "POST", "/v1.0/workflows/dapr/refund/start?appID=pay", "");
     let denied = start();
     assert!(
         denied.status == 403 && denied.body.contains("ERR_WORKFLOW_ACCESS_DENIED"),
         "{denied:?}"
     );
+
     policy("schedule");
     pay.until("workflow access policy guard changed");
     assert_eq!(start().status, 202);

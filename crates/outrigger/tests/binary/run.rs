@@ -84,6 +84,7 @@ fn an_app_is_detected_and_receives_calls_and_events() {
     });
     running.until("asked GET /dapr/subscribe");
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/orders", r#"{"id":7}"#).status, 204);
+
     let line = running.until("asked POST /orders");
     assert!(line.contains(r#""id":7"#), "{line}");
     assert_eq!(http(port, "POST", "/v1.0/publish/pubsub/orders", r#""bad""#).status, 204);
@@ -112,10 +113,12 @@ fn many_apps_share_one_process_and_end_in_order() {
     };
     let file = format!("version: 1\napps:\n{}{}", app("first", a, app_a), app("second", b, app_b));
     sandbox.file("dapr.yaml", &file);
+
     let mut running = sandbox.start(&["run", "-f", "dapr.yaml", "--data-dir", "data"]);
     running.until("ready in");
     assert_eq!(http(a, "GET", "/v1.0/invoke/second/method/x", "").body, "answer from second");
     assert_eq!(http(b, "GET", "/v1.0/invoke/first/method/x", "").body, "answer from first");
+
     // One store, with keys prefixed by app id.
     assert_eq!(set(a, "k", "1"), 204);
     assert_eq!(get(b, "k"), "");
@@ -124,6 +127,7 @@ fn many_apps_share_one_process_and_end_in_order() {
     assert_eq!(listed.len(), 2, "{listed:?}");
     assert_eq!(listed[0]["appId"], "first");
     assert_eq!(listed[1]["httpPort"], b);
+
     running.signal(Signal::SIGINT);
     let (code, printed) = running.end();
     assert_eq!(code, 0, "{printed}");
@@ -144,6 +148,7 @@ fn the_variables_of_an_app_reach_its_components() {
     };
     component("env", "");
     component("file", "{name: secretsFile, envRef: SECRETS}");
+
     // Next to the component's file, not in the app's folder.
     sandbox.file("parts/secrets.json", r#"{"colour": "blue"}"#);
     let port = free_port();
@@ -154,6 +159,7 @@ fn the_variables_of_an_app_reach_its_components() {
         free_port()
     );
     sandbox.file("dapr.yaml", &file);
+
     let mut running = sandbox.start(&["run", "-f", "dapr.yaml", "--ephemeral"]);
     running.until("ready in");
     let secret = |path: &str| http(port, "GET", &format!("/v1.0/secrets/{path}"), "").body;
@@ -175,6 +181,7 @@ fn components_of_the_home_folder_are_for_apps_without_others() {
     let message = ".dapr/components is in use, since no flag names another";
     let first = output_of_run();
     assert!(first.contains(message) && first.contains("of-home"), "{first}");
+
     sandbox.file("components/store.yaml", &component.replace("of-home", "of-here"));
     let second = output_of_run();
     assert!(!second.contains(message) && !second.contains("of-home"), "{second}");
@@ -206,6 +213,7 @@ fn an_app_is_restarted_after_an_upgrade_has_replaced_the_binary() {
     let arguments = quiet(&port, &["--ephemeral", "--restart", "--", "sh", "-c", script]);
     let mut running = crate::harness::start(sandbox.command_of(&installed, &arguments));
     let first = running.until("life ");
+
     // The same name, but no longer the file that was started.
     std::fs::remove_file(&installed).unwrap();
     std::fs::hard_link(built, &installed).unwrap();
@@ -245,6 +253,7 @@ fn a_taken_default_port_is_replaced_with_a_notice() {
         "-c",
         "echo http $DAPR_HTTP_PORT; exec sleep 600",
     ];
+
     let mut first = sandbox.start(&args);
     let one = first.until("http ");
     let mut second = sandbox.start(&args);

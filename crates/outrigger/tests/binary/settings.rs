@@ -9,6 +9,7 @@ fn each_layer_beats_the_one_below() {
         "outrigger.yaml",
         "http:\n  port: 3601\ngrpc:\n  port: 3602\nmetrics:\n  port: 3603\n",
     );
+
     let mut command = sandbox.command(&["config", "-o", "json", "--metrics-port", "3605"]);
     let output = command
         .env("OUTRIGGER__GRPC__PORT", "3604")

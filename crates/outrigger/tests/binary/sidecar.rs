@@ -100,6 +100,7 @@ fn all_daprd_flags_are_accepted_with_one_dash_or_two() {
         "--ephemeral",
     ]);
     command.arg0("/usr/local/bin/daprd");
+
     let mut running = crate::harness::start(command);
     running.until(&format!("HTTP server is running on port {port}"));
     let line = running.until("dapr initialized. Status: Running. Init Elapsed ");
@@ -123,6 +124,7 @@ fn only_daprd_listens_on_all_interfaces() {
         if !everywhere {
             arguments.insert(0, "sidecar");
         }
+
         let mut command = sandbox.command(&arguments);
         command.arg0(name);
         let mut running = crate::harness::start(command);
@@ -152,6 +154,7 @@ fn json_logs_have_the_keys_that_collectors_know() {
         "--log-as-json",
         "--ephemeral",
     ]);
+
     let line = running.until("dapr initialized");
     let line: serde_json::Value = serde_json::from_str(&line).unwrap();
     for key in ["time", "level", "msg", "scope", "app_id", "instance", "type", "ver"] {

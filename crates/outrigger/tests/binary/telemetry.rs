@@ -65,9 +65,11 @@ fn a_request_becomes_a_span_of_its_trace() {
         "0",
     ]);
     command.env("OTEL_EXPORTER_OTLP_ENDPOINT", format!("http://127.0.0.1:{collector}"));
+
     let mut running = crate::harness::start(command);
     running.until("dapr initialized");
     assert_eq!(set(port.parse().unwrap(), "k", "1"), 204);
+
     // The drain flushes: nothing is lost with the process.
     assert_eq!(running.stop().0, 0);
     let request = spans.recv_timeout(TIMEOUT).unwrap();
@@ -92,6 +94,7 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
             let mut line = String::new();
             let mut length = 0;
             stream.read_line(&mut line).unwrap();
+
             let path = line.split(' ').nth(1).unwrap_or_default().to_owned();
             while line != "\r\n" {
                 line.clear();
@@ -101,6 +104,7 @@ fn http_collector() -> (u16, Receiver<(String, Vec<u8>)>) {
                     named.strip_prefix("content-length:").map(|text| text.trim().parse());
                 length = declared.unwrap_or(Ok(length)).unwrap();
             }
+
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
             let status = if number == 0 { "503 Busy" } else { "200 OK" };
@@ -123,6 +127,7 @@ fn spans_over_http_and_to_zipkin() {
     let arguments = ["sidecar", "--app-id", "shop", "--ephemeral", "--dapr-http-port", &port];
     let mut command = sandbox.command(&arguments);
     command.args(["--dapr-grpc-port", "0", "--metrics-port", "0"]);
+
     let at = format!("http://127.0.0.1:{collector}");
     command.env("OTEL_TRACES_EXPORTER", "otlp,zipkin");
     command.env("OTEL_EXPORTER_OTLP_ENDPOINT", &at);
@@ -133,6 +138,7 @@ fn spans_over_http_and_to_zipkin() {
     running.until("dapr initialized");
     assert_eq!(set(port.parse().unwrap(), "k", "1"), 204);
     assert_eq!(running.stop().0, 0);
+
     let (path, body) = requests.recv_timeout(TIMEOUT).unwrap();
     assert_eq!(path, "/v1/traces");
     let request = ExportTraceServiceRequest::decode(&*body).unwrap();
@@ -162,6 +168,7 @@ fn each_app_of_a_run_file_exports_to_its_own_collector() {
         run_file.push_str(&app);
     }
     sandbox.file("dapr.yaml", &run_file);
+
     let mut running = sandbox.start(&["run", "--ephemeral", "-f", "."]);
     running.until("eady");
     for (id, port, (_, requests)) in apps {
@@ -178,6 +185,7 @@ fn metrics_are_served_and_can_be_switched_off() {
     let text = port.to_string();
     let (running, api) = sandbox.sidecar(&["--ephemeral", "--metrics-port", &text]);
     assert_eq!(set(api, "k", "1"), 204);
+
     let response = http(port, "GET", "/metrics", "");
     assert_eq!(response.status, 200);
     assert!(response.body.contains("dapr_http_server_request_count"), "{}", response.body);
@@ -201,12 +209,14 @@ fn daprd_labels_requests_with_their_paths_and_a_callee_counts_calls_of_other_pro
     );
     let mut daprd = sandbox.command(&line.split(' ').collect::<Vec<_>>());
     daprd.arg0("daprd");
+
     let mut callee = crate::harness::start(daprd);
     callee.until("dapr initialized. Status: Running.");
     let (_caller, port) = sandbox.sidecar(&["--data-dir", "data"]);
     for port in [port, api] {
         assert_eq!(http(port, "GET", "/v1.0/invoke/pay/method/total", "").status, 200);
     }
+
     let text = http(metrics, "GET", "/metrics", "").body;
     for expected in [
         r#"_request_count{app_id="pay",method="GET",path="/v1.0/invoke/pay/method/total",status="200"} 1"#,

@@ -91,6 +91,7 @@ fn process_tree(root: i32) -> BTreeSet<i32> {
         if !found.insert(pid) {
             continue;
         }
+
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         for thread in threads {
             match fs::read_to_string(thread.path().join("children")) {
@@ -215,12 +216,14 @@ mod tests {
         until(&|| super::name(root) == "sh");
         let first = summary(root);
         assert!(first.is_some());
+
         let go = |shell: &mut std::process::Child| {
             use std::io::Write;
             shell.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
         };
         go(&mut shell);
         until(&|| summary(root) != first);
+
         // The shell opens the file and then moves its descriptor; wait until that has settled.
         until(&|| super::name(root) == "sh" && (0..200).all(|_| summary(root) == summary(root)));
         let second = summary(root);

@@ -49,6 +49,7 @@ fn private_folder() -> io::Result<PathBuf> {
     let user = geteuid().as_raw();
     let folder = PathBuf::from(format!("/tmp/outrigger-links-{user}"));
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+
     // Any user can create this name first, and could then redirect our connections.
     let found = fs::symlink_metadata(&folder)?;
     if !found.is_dir() || found.uid() != user || found.mode() & NOT_THE_OWNER != 0 {

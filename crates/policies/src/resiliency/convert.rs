@@ -77,6 +77,7 @@ pub(super) fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http
         let body = answer.body.clone().into();
         steps.push(Step::Answer(StaticAnswer { headers, body, ..StaticAnswer::new(status) }));
     }
+
     Ok(FallbackSettings {
         grpc: GrpcFallback {
             steps: grpc_steps,

@@ -23,12 +23,14 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
     if let Some(time) = unless_zero(cache.fresh_for) {
         add(format!("fresh for {time:?} by default"));
     }
+
     if let Some(time) = unless_zero(cache.stale_while_revalidate) {
         add(format!("{time:?} longer while refreshed"));
     }
     if let Some(time) = unless_zero(cache.stale_if_error) {
         add(format!("{time:?} longer when the target fails"));
     }
+
     if cache.early != Early::Off {
         add("refreshed before they expire".to_owned());
     }
@@ -36,6 +38,7 @@ pub(super) fn cache(settings: &HttpCacheSettings) -> String {
         let names: Vec<&str> = settings.key_headers.iter().map(|name| name.as_str()).collect();
         add(format!("keyed by {}", names.join(", ")));
     }
+
     let condition = if settings.coalesce_any {
         "even if the response is not cacheable"
     } else {
@@ -81,6 +84,7 @@ pub(super) fn fallback(settings: &FallbackSettings) -> String {
         let steps = steps(&settings.steps);
         description.push(format!("after no answer or HTTP {codes}, of {methods}: {steps}"));
     }
+
     let GrpcFallback { steps: grpc_steps, statuses, safe } = &settings.grpc;
     let methods = if settings.all_methods { "all methods".to_owned() } else { safe.join(", ") };
     if !grpc_steps.is_empty() && !methods.is_empty() {

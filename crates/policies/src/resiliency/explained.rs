@@ -54,6 +54,7 @@ impl EffectivePolicy<'_> {
         let mut parts = self.policy.explain();
         parts.extend(more.into_iter().filter_map(|(part, description)| Some((part, description?))));
         parts.sort_by_key(|(part, _)| ORDER.iter().position(|known| known == part));
+
         let parts = parts.into_iter();
         parts
             .map(|(part, description)| PolicyPart { part, description, from: self.origin(part) })
@@ -76,6 +77,7 @@ impl EffectivePolicy<'_> {
             "fault" => PolicyKind::Fault,
             _ => return BUILT_IN.to_owned(),
         };
+
         let chosen = self.chosen.iter().find(|(chosen, ..)| *chosen == kind);
         chosen.map_or(BUILT_IN.to_owned(), |(kind, name, origin)| {
             format!("{}.{name} at {origin}", kind.group())
@@ -97,6 +99,7 @@ fn describe_balance(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> Str
         }
         _ => String::new(),
     };
+
     let picks = match balance.strategy {
         Strategy::PeakEwma => "the better of two random instances, by latency and load",
         Strategy::LeastLoaded => "the instance with the fewest calls in flight",
@@ -104,6 +107,7 @@ fn describe_balance(balance: &BalanceSettings, sticky: Option<&StickyBy>) -> Str
         Strategy::Random => "any instance",
         Strategy::Sticky { .. } => at_home.as_str(),
     };
+
     let ejects = balance.outliers.as_ref().map(|outliers| {
         format!(
             "; ejected for {:?} after {} failures in a row, or when it does worse than the others",
@@ -168,6 +172,7 @@ spec:
             .into_iter()
             .map(|part| format!("{}: {} [{}]", part.part, part.description, part.from))
             .collect();
+
         assert_eq!(
             lines,
             [
@@ -182,6 +187,7 @@ spec:
                 "attempt: 2s [timeouts.patient at r.yaml:7:7]",
             ]
         );
+
         let others = policies.app(Some("other")).unwrap().explained();
         assert_eq!(
             others
@@ -193,6 +199,7 @@ spec:
             ],
             "a default is for targets that name nothing"
         );
+
         let reconnect = policies.reconnect_explained().unwrap();
         assert_eq!(reconnect.description, "when connecting fails: up to 5 times, waits of 2s");
         assert_eq!(reconnect.from, format!("retries.{RECONNECT} at r.yaml:10:7"));

@@ -146,6 +146,7 @@ impl<'a> Policies<'a> {
             let policy = shared.policy(self.app(Some(id))?, seed, now);
             named.insert(id.to_owned(), Arc::new(policy));
         }
+
         let default = shared.policy(self.app(None)?, seed, now);
         let calls = CallPolicies::new(named, Some(default).filter(|policy| !policy.is_idle()));
         let reconnect = self.reconnect().map(|policy| &policy.settings);
@@ -163,6 +164,7 @@ impl<'a> Policies<'a> {
             has_breaker_per_id: false,
             breakers_max: BREAKERS_DEFAULT as usize,
         }];
+
         for (actor_type, target) in
             self.resources.iter().flat_map(|resource| &resource.targets.actors)
         {
@@ -293,6 +295,7 @@ impl<'a> Policies<'a> {
                     }
                     policy.retry = Some(settings);
                     policy.budget = rules.map(|rules| rules.budget);
+
                     // Component operations have no method that shows whether they are idempotent.
                     if target == PolicyTarget::App {
                         policy.restraint = rules.map(|rules| rules.restraint.clone());
@@ -418,6 +421,7 @@ mod tests {
         let policies = Policies::new(vec![&**resource]);
         let retry = |id| policies.app(Some(id)).unwrap().policy.retry;
         assert_eq!(retry("pay"), None, "a payment is not sent five times");
+
         let usual = retry("other").expect("the default");
         assert_eq!(retry("cart"), Some(usual.clone()), "nothing is said of calls to it");
         assert!(usual.matching.has(Class::Http(503)) && !usual.matching.has(Class::Http(404)));
@@ -435,6 +439,7 @@ mod tests {
         let usual = Policies::default().calls(1, Mono(0)).unwrap().reconnect();
         assert_eq!(usual.backoff, Backoff::Constant { delay: seconds(1) });
         assert_eq!(usual.max_retries, Some(3));
+
         for (configured, expected) in [("1", Some(3)), ("7", Some(7)), ("-1", None)] {
             let file = format!(
                 "apiVersion: dapr.io/v1alpha1\nkind: Resiliency\nspec:\n  policies:\n    retries:\n      \

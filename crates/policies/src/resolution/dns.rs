@@ -56,6 +56,7 @@ pub(super) fn template(given: &str) -> Result<(String, Option<u16>), Mistake> {
     ] {
         name = name.replace(written, meant);
     }
+
     let (name, port) = match name.rsplit_once(':') {
         None => (name, None),
         Some((name, port)) => match port.parse() {
@@ -63,6 +64,7 @@ pub(super) fn template(given: &str) -> Result<(String, Option<u16>), Mistake> {
             Err(_) => return Err(Mistake::TemplatePort(given.to_owned())),
         },
     };
+
     let rest = name.replace(DnsApps::ID, "").replace(DnsApps::NAMESPACE, "");
     if rest.contains(['{', '}']) {
         return Err(Mistake::Placeholder(given.to_owned()));

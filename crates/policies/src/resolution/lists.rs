@@ -31,6 +31,7 @@ pub(super) fn list(
     let Value::Object(apps) = given else {
         return Err(Mistake::shape("apps", "be a mapping from app ids to addresses"));
     };
+
     let dns = fields.dns(world)?;
     let endpoints = apps.iter().map(|(app, given)| {
         let texts = texts(given)
@@ -162,6 +163,7 @@ impl Source for FileApp {
                     }
                 }
             };
+
             let mut found = source.find().await?;
             found.valid_for = Some(found.valid_for.unwrap_or(FILE_CACHE_TTL).min(FILE_CACHE_TTL));
             Ok(found)

@@ -59,6 +59,7 @@ impl Resolution {
         if version.as_deref().is_some_and(|version| !version.eq_ignore_ascii_case("v1")) {
             return Err(fail(Mistake::Version));
         }
+
         let mut fields = ComponentFields::new(given.as_ref()).map_err(&fail)?;
         let zone = fields.text("zone").map_err(&fail)?;
         let sources = match component.to_ascii_lowercase().trim_start_matches("nameresolution.") {
@@ -78,6 +79,7 @@ impl Resolution {
             }
             other => Err(Mistake::Unsupported(other.to_owned())),
         };
+
         let sources = sources.map_err(&fail)?;
         let cells = cells::read(fields.take("cells").as_ref()).map_err(&fail)?;
         let notices = fields.unread().map(|name| {
@@ -190,6 +192,7 @@ mod tests {
             let refused = read(component, json(given)).err().unwrap();
             assert!(refused.contains("OUTR-0032") && refused.contains(reason), "{refused}");
         }
+
         let message = read("mdns", json("{}")).unwrap();
         assert!(message.lookup.is_none() && message.notices[0].contains("this machine"));
         let message = read("kubernetes", json(r#"{"nonsense": 1}"#)).unwrap();

@@ -28,6 +28,7 @@ impl Bench {
         if !name.contains(&self.filter) {
             return;
         }
+
         let mut counter = 0_u64;
         let mut per_batch = 16_u64;
         let mut batch = |per_batch: u64| {
@@ -41,6 +42,7 @@ impl Bench {
         while batch(per_batch) < BATCH && per_batch < 1 << 20 {
             per_batch *= 2;
         }
+
         let begun = instant();
         let mut batches = Vec::with_capacity(40_000);
         while begun.elapsed() < CASE && batches.len() < 40_000 {

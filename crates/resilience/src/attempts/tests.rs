@@ -38,6 +38,7 @@ fn pushback_is_obeyed() {
     let none = reason::RETRY_TOO_LATE;
     assert_eq!(after(&far, with_pushback(Pushback::No)), refused);
     assert_eq!(after(&far, with_pushback(Pushback::After(21_000 * MS))), refused);
+
     let decision = after(&far, with_pushback(Pushback::After(3_000 * MS)));
     let After::Retry { wait, pushed_back: true, .. } = decision else { panic!("{decision:?}") };
     // The requested delay, plus at least the minimum backoff.

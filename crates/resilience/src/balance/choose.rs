@@ -47,6 +47,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             Tolerance { ejected: true, tried: false },
             Tolerance { ejected: true, tried: true },
         ];
+
         // Panic mode begins at the steps that ignore ejections.
         let first = if self.is_in_panic_mode() { 2 } else { 0 };
         for &tolerance in &steps[first..] {
@@ -65,6 +66,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         if self.set.shared.ejected_until.load(Relaxed) == 0 {
             return false;
         }
+
         let mut usable_weight = 0;
         let mut total_weight = 0;
         for member in &self.set.members {
@@ -157,6 +159,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             let only = pool.at(0);
             return (Some(only) != except && self.is_eligible(only, tolerance)).then_some(only);
         }
+
         let mut held_back = false;
         for _ in 0..DRAWS_MAX {
             let index = pool.draw(&mut self.rng);
@@ -169,10 +172,12 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
             }
             held_back = true;
         }
+
         if held_back && except.is_some() {
             // The caller has a candidate already; a small pool must not cut slow start short.
             return None;
         }
+
         let start = self.rng.below(pool.members.len() as u64) as usize;
         let mut around = (start..start + pool.members.len()).map(|position| pool.at(position));
         around.find(|index| Some(*index) != except && self.is_eligible(*index, tolerance))
@@ -192,6 +197,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
         let two = &self.set.members[two];
         let one_latency = one.state.latency(self.now, decay);
         let two_latency = two.state.latency(self.now, decay);
+
         // An endpoint without a latency sample counts as equally fast as the other.
         let usual = one_latency.or(two_latency).unwrap_or(1.0);
         let cost = |member: &Member<T>, latency: Option<f32>| {
@@ -236,6 +242,7 @@ impl<T, F: Fn(&T) -> bool> Choice<'_, T, F> {
                 return Some(index);
             }
         }
+
         let start = self.set.shared.turn.load(Relaxed) % count;
         let mut around = (start..start + count).map(|position| pool.at(position as usize));
         around.find(|index| self.is_eligible(*index, tolerance))

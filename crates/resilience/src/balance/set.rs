@@ -138,6 +138,7 @@ impl<T> EndpointSet<T> {
         if state.consecutive_failures.load(Relaxed) != 0 {
             state.consecutive_failures.store(0, Relaxed);
         }
+
         let until = state.ejected_until.load(Relaxed);
         // The success of a call that was in flight during the ejection does not end it.
         if until != 0 && now.0 >= until {
@@ -188,12 +189,14 @@ impl<T> EndpointSet<T> {
         {
             return None;
         }
+
         let times = state.ejections.fetch_add(1, Relaxed).saturating_add(1);
         let until = now.plus(settings.ejection_time(times, mixed(now.0 ^ state.id)));
         state.probation.store(true, Relaxed);
         state.ejected_until.store(until.0.max(1), Relaxed);
         state.consecutive_failures.store(0, Relaxed);
         self.shared.ejected_until.fetch_max(until.0.max(1), Relaxed);
+
         let total = match cause {
             Cause::ConsecutiveFailures => &self.shared.ejected_consecutive,
             Cause::Failing => &self.shared.ejected_failing,
@@ -223,6 +226,7 @@ impl<T> EndpointSet<T> {
         if self.shared.next_evaluation.compare_exchange(due, next, Relaxed, Relaxed).is_err() {
             return;
         }
+
         let reports: Vec<IntervalReport> =
             (0..self.members.len()).map(|index| self.report(index)).collect();
         for (index, cause) in find_outliers(&reports, settings) {

@@ -66,6 +66,7 @@ pub(super) fn place<'a>(
     };
     let even = candidates.clone().all(|candidate| candidate.weight == 1);
     let score = |candidate: &Candidate<'_>| score(key, candidate, even);
+
     // Some endpoint always has room, because the bounds add up to more than all calls.
     let best = |candidates: &mut dyn Iterator<Item = Candidate<'a>>| {
         candidates.map(|c| (score(&c), c.index)).max_by(|a, b| a.0.total_cmp(&b.0))

@@ -135,6 +135,7 @@ fn endpoints_keep_their_statistics_across_updates() {
     assert_eq!((status[0].weight, status[0].picks), (3, 1));
     assert!(status[0].latency.is_some_and(|latency| latency >= Duration::from_millis(39)));
     assert_eq!((status[0].risen, status[1].risen, status[1].weight), (1.0, 0.1, 1));
+
     let again = three.pick(PickConstraints::default(), now, 1).unwrap();
     assert_eq!((again.id(), again.endpoint().weight), (id, 3));
     three.configure(by(Strategy::Random));
@@ -158,6 +159,7 @@ fn a_new_endpoint_gets_slow_start() {
         assert!(early < half && half < late, "{strategy:?}: {early} {half} {late}");
         assert!(late > 700, "{strategy:?}: {late}");
     }
+
     // Slow start also applies with only one other endpoint.
     let endpoint_status = balancer(BalanceSettings::default(), &[("a", 1)]);
     endpoint_status.update(set(&[("a", 1), ("new", 1)]), START);
@@ -193,6 +195,7 @@ fn a_pushback_is_obeyed() {
     other.record(Verdict::Success, START.plus(Duration::from_millis(5)));
     let now = START.plus(Duration::from_secs(5));
     assert_eq!(spread(&two, now, 100).get(&busy), None);
+
     let mut later = START.plus(Duration::from_secs(600));
     let picked = (0..100).map(|n| {
         let pick = two.pick(PickConstraints::default(), later, n).unwrap();
@@ -218,6 +221,7 @@ fn five_failures_in_a_row_eject_and_a_success_brings_back() {
     }
     assert_eq!(ejected, Some((43, Cause::ConsecutiveFailures)));
     assert_eq!(fleet.totals().ejected_consecutive, 1);
+
     let out = fleet.status(START)[3].ejected_for.unwrap();
     assert!(out >= Duration::from_secs(9) && out <= Duration::from_secs(11));
     assert_eq!(spread(&fleet, START, 100).get("e3"), None);
@@ -253,6 +257,7 @@ fn ejections_are_limited_when_all_endpoints_fail() {
         let now = START.plus(Duration::from_millis(n));
         six.pick(PickConstraints::default(), now, mixed(n)).unwrap().record(Verdict::Failure, now);
     }
+
     let now = START.plus(Duration::from_secs(10));
     assert_eq!(
         six.status(now)
@@ -291,6 +296,7 @@ fn panic_mode_ignores_ejections() {
     };
     eject("a");
     eject("b");
+
     let picked = spread(&four, START, 100);
     assert!(!picked.contains_key("a") && !picked.contains_key("b"));
     eject("c");
@@ -317,6 +323,7 @@ fn the_local_zone_is_preferred_and_excess_spills_over() {
         let picked = spread(&fleet, START, 1_000);
         assert!(!picked.contains_key("d") && !picked.contains_key("e"), "{strategy:?}");
     }
+
     // The one usable local endpoint of three gets 1.4 / 3 of the calls.
     let settings = BalanceSettings { locality, panic_share: 0.0, ..by(Strategy::Random) };
     let fleet = Balancer::new(settings);
@@ -325,12 +332,14 @@ fn the_local_zone_is_preferred_and_excess_spills_over() {
         ..Endpoint::new(*name, *name)
     };
     fleet.update(zones.iter().map(endpoint), START);
+
     let usable = |name: &&str| *name != "a" && *name != "b";
     let stayed = (0..3_000).map(|n| {
         let pick = fleet.pick_where(PickConstraints::default(), START, mixed(n), usable).unwrap();
         u64::from(*pick.value() == "c")
     });
     assert!(near(stayed.sum(), 1_400));
+
     let none_here = |name: &&str| *name == "e";
     assert_eq!(
         *fleet.pick_where(PickConstraints::default(), START, 1, none_here).unwrap().value(),
@@ -361,6 +370,7 @@ fn a_slow_endpoint_does_not_hide_behind_hedges() {
     let latency = |now| endpoint_status.status(now)[0].latency.unwrap().as_millis();
     pick(ms(10)).overtaken(ms(35));
     assert_eq!(latency(ms(35)), 50, "twice what it had taken");
+
     pick(ms(35)).overtaken(ms(60));
     assert!((95..=100).contains(&latency(ms(60))), "again: {}", latency(ms(60)));
     (0..20).for_each(|_| pick(ms(60)).overtaken(ms(85)));

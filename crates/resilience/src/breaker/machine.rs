@@ -70,6 +70,7 @@ impl Core {
         if settings.timeout.is_zero() {
             settings.timeout = TIMEOUT_DEFAULT;
         }
+
         let mut window = None;
         let mut last = None;
         let mut slow_after = Duration::ZERO;
@@ -80,6 +81,7 @@ impl Core {
                 Window::Time(span) => window = Some(LastTime::new(span)),
             }
         }
+
         Self {
             fast_path: AtomicU64::new(0),
             consecutive_failures: AtomicU64::new(0),
@@ -104,6 +106,7 @@ impl Core {
         if state.generation == 0 {
             self.enter(&mut state, Phase::Closed, now);
         }
+
         self.advance(&mut state, now);
         if let Some(open) = self.refusal(&state, now) {
             return Err(open);
@@ -144,6 +147,7 @@ impl Core {
         {
             state.not_before = state.not_before.max(now.plus(wait.min(RETRY_AFTER_MAX)));
         }
+
         let bad = outcome != Outcome::Success || slow;
         self.count(&mut state, outcome, slow, now);
         if state.phase == Phase::HalfOpen {
@@ -165,6 +169,7 @@ impl Core {
         {
             window.add(mark, now);
         }
+
         if let Some(last) = &mut state.last {
             last.add(mark);
         }
@@ -227,6 +232,7 @@ impl Core {
             }
             Phase::HalfOpen => state.ends = None,
         }
+
         state.phase = phase;
         state.generation += 1;
         state.admitted = 0;

@@ -113,6 +113,7 @@ fn slow_responses_and_slow_cancellations_open_the_breaker() {
             assert_eq!(phase(&breaker, at(2_300)), Phase::Open, "{window:?} {cancels}");
         }
     }
+
     let breaker = Breaker::new(with(Rates::default()));
     for n in 0..1_000 {
         breaker.enter(at(n)).unwrap().cancel(at(n + 5));
@@ -160,6 +161,7 @@ fn the_open_time_grows_with_jitter_and_resets_after_a_stable_period() {
     for _ in 0..5 {
         call(&breaker, false, now);
     }
+
     let mut waits = Vec::new();
     for _ in 0..9 {
         let wait = breaker.status(now).wait;
@@ -171,6 +173,7 @@ fn the_open_time_grows_with_jitter_and_resets_after_a_stable_period() {
         assert!((nominal / 2.0..=nominal).contains(wait), "{waits:?}");
     }
     assert_ne!(waits[6], waits[7], "each is drawn anew");
+
     now = now.plus(breaker.status(now).wait);
     for _ in 0..3 {
         assert!(call(&breaker, true, now));
@@ -206,6 +209,7 @@ fn the_breaker_ramps_up_after_closing() {
     for _ in 0..3 {
         assert!(call(&breaker, true, at(5_000)));
     }
+
     let mut admitted = [0; 4];
     for n in 0..12_000_u64 {
         let third = usize::try_from(n / 3_000).unwrap();
@@ -238,6 +242,7 @@ fn an_override_takes_precedence() {
     for n in 0..100 {
         assert!(call(&breaker, false, at(n)), "counted, but never opened");
     }
+
     let status = breaker.status(at(100));
     assert_eq!((status.phase, status.counts.total_failures), (Phase::Closed, 100));
     breaker.force(Some(Forced::Disabled), at(100));
@@ -245,6 +250,7 @@ fn an_override_takes_precedence() {
         assert!(call(&breaker, false, at(n)));
     }
     assert_eq!(breaker.status(at(200)).counts.total_failures, 0);
+
     let before = breaker.admit(at(200)).unwrap();
     breaker.force(Some(Forced::Open), at(200));
     assert_eq!(breaker.enter(at(1_000_000)).unwrap_err(), Open::Forced);
@@ -284,6 +290,7 @@ fn concurrent_outcomes_are_all_counted() {
             });
         }
     });
+
     let counts = breaker.status(at(1)).counts;
     assert_eq!(counts.requests, counts.total_successes + counts.total_failures);
     assert!((26_660..=26_670).contains(&counts.requests), "{counts:?}");

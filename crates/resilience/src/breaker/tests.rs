@@ -57,6 +57,7 @@ fn half_open_admits_exactly_its_probes_and_takes_a_cancelled_one_back() {
     let mut probes: Vec<Permit> = (0..1_000).filter_map(|_| breaker.admit(at(60)).ok()).collect();
     assert_eq!(probes.len(), 3);
     assert_eq!(breaker.admit(at(60)).unwrap_err(), Open::Probing);
+
     probes.pop();
     probes.push(breaker.admit(at(61)).unwrap());
     assert_eq!(breaker.admit(at(61)).unwrap_err(), Open::Probing);

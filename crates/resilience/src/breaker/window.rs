@@ -162,6 +162,7 @@ impl LastTime {
             return;
         }
         let epoch = self.epoch.load(Relaxed);
+
         // Buckets are aligned to multiples of their width, so windows that started at different times rotate together.
         let steps = if ends == 0 { 1 } else { (now.0 - ends) / self.width_ns + 1 };
         for step in 1..=steps.min(BUCKETS as u64) {

@@ -207,6 +207,7 @@ impl Bulkhead {
                 return Err(self.refused(RefusalReason::Shed));
             }
         }
+
         if self.0.too_late(permit_request, now) {
             return Err(self.refused(RefusalReason::TooLate));
         }
@@ -270,6 +271,7 @@ impl Bulkhead {
         let mut queue = core.queue(now);
         // Remove expired waiters before rejecting a call for a full queue.
         core.grant_waiting(&mut queue, now);
+
         let may_wait = until > now && core.settings.queue_max > 0;
         if may_wait && let Some((answer, evicted)) = queue.push(permit_request.rank, now, until) {
             core.taken.fetch_add(WAITING, AcqRel);
@@ -283,6 +285,7 @@ impl Bulkhead {
             }));
         }
         drop(queue);
+
         // A permit may have been released in the meantime.
         if core.try_take() {
             return Ok(Entry::Seated(self.new_permit(now)));

@@ -100,6 +100,7 @@ impl Waiter {
         let Some(mut answer) = self.answer.take() else {
             return Poll::Ready(Err(self.bulkhead.refused(RefusalReason::Waited)));
         };
+
         let core = &self.bulkhead.0;
         let mut queue = core.queue(now);
         let result = match Pin::new(&mut answer).poll(&mut Context::from_waker(waker)) {
@@ -153,6 +154,7 @@ impl Drop for Waiter {
             queue.left();
             core.taken.fetch_sub(WAITING, AcqRel);
         }
+
         drop(answer);
         drop(queue);
         if result == Some(Ok(())) {

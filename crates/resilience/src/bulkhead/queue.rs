@@ -114,6 +114,7 @@ impl Queue {
             self.settle(victim, Err(RefusalReason::Full));
             evicted = 1;
         }
+
         if self.waiting == 0 {
             self.busy_since = Some(now);
         }
@@ -145,6 +146,7 @@ impl Queue {
             let longest =
                 if exempt { Duration::MAX } else { pressure_limit.unwrap_or(self.interval) };
             let is_late = |call: &Waiting| now >= call.until || now.since(call.since) >= longest;
+
             // Under pressure the oldest calls would otherwise stay at the front until their callers give up.
             for lane in lanes(class) {
                 let is_over = |call: &mut Waiting| !call.is_waiting() || is_late(call);
@@ -153,6 +155,7 @@ impl Queue {
                     self.settle(call, Err(RefusalReason::Waited));
                 }
             }
+
             let order = match pressure_limit {
                 None => Order::Arrival,
                 Some(_) if shedding && !exempt => Order::OldestOfHighestLane,

@@ -55,6 +55,7 @@ fn waiters_are_served_in_order_when_a_permit_is_dropped() {
     let mut third = waiter(bulkhead.enter(&PermitRequest::default(), at(2)).unwrap());
     assert!(poll(&mut second, at(3)).is_none());
     assert!(bulkhead.try_acquire().is_none());
+
     drop(first);
     assert!(poll(&mut third, at(4)).is_none());
     let seated = poll(&mut second, at(4)).unwrap().unwrap();
@@ -100,6 +101,7 @@ fn no_call_waits_longer_than_allowed() {
     let _first = permit(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     let mut queued = waiter(bulkhead.enter(&PermitRequest::default(), at(0)).unwrap());
     assert_eq!(queued.until(), at(50));
+
     let deadline = Some(Deadline(at(100)));
     let mut hurried = waiter(
         bulkhead.enter(&PermitRequest { deadline, ..PermitRequest::default() }, at(0)).unwrap(),
@@ -118,6 +120,7 @@ fn a_call_that_cannot_meet_its_deadline_is_refused() {
         let permit = permit(bulkhead.enter(&PermitRequest::default(), at(n * 20)).unwrap());
         permit.finish(Ended::Answered, at(n * 20 + 20));
     }
+
     let now = at(2_000);
     assert_eq!(bulkhead.status(now).service, Duration::from_millis(20));
     let by = |ms| PermitRequest {
@@ -126,6 +129,7 @@ fn a_call_that_cannot_meet_its_deadline_is_refused() {
     };
     assert_eq!(bulkhead.enter(&by(19), now).unwrap_err().why, RefusalReason::TooLate);
     assert!(bulkhead.enter(&by(21), now).is_ok());
+
     let later = at(9_000);
     let tight = PermitRequest {
         deadline: Some(Deadline(later.plus(Duration::from_millis(1)))),
@@ -146,6 +150,7 @@ fn under_pressure_the_newest_waiter_is_served_and_the_oldest_evicted() {
         seated = poll(&mut oldest, at(n * 19)).unwrap().unwrap();
         oldest = next;
     }
+
     let mut newer = waiter(bulkhead.enter(&PermitRequest::default(), at(101)).unwrap());
     let mut newest = waiter(bulkhead.enter(&PermitRequest::default(), at(102)).unwrap());
     let mut one_more = waiter(bulkhead.enter(&PermitRequest::default(), at(102)).unwrap());
@@ -154,6 +159,7 @@ fn under_pressure_the_newest_waiter_is_served_and_the_oldest_evicted() {
         RefusalReason::Full,
         "it made room"
     );
+
     seated.finish(Ended::Answered, at(104));
     assert!(poll(&mut newest, at(104)).is_none());
     let seated = poll(&mut one_more, at(104)).unwrap().unwrap();
@@ -188,6 +194,7 @@ fn higher_criticality_is_served_first_and_evicts_lower() {
         bulkhead.enter(&of(Criticality::Sheddable), at(1)).unwrap_err().why,
         RefusalReason::Full
     );
+
     let mut payment = waiter(bulkhead.enter(&of(Criticality::CriticalPlus), at(2)).unwrap());
     assert_eq!(poll(&mut crawl, at(2)).unwrap().unwrap_err(), RefusalReason::Full);
     drop(seated);
@@ -219,6 +226,7 @@ async fn acquire_waits_and_times_out() {
     assert_eq!(refused.why, RefusalReason::Waited);
     let waited = world.mono().since(started).as_millis();
     assert!((50..=52).contains(&waited), "{waited} ms");
+
     let permit_request = PermitRequest::default();
     let waiting = bulkhead.acquire(&*world, &permit_request);
     let release = async {

@@ -69,6 +69,7 @@ impl Directives {
                 _ => directives.no_store = true,
             }
         }
+
         if bytes == 0 {
             let pragma = headers.get(header::PRAGMA).and_then(|value| value.to_str().ok());
             directives.no_cache = pragma.is_some_and(|pragma| {

@@ -86,6 +86,7 @@ impl Lifetime {
                 EntryState::Gone
             };
         };
+
         let is_early = match early {
             Early::Off => false,
             Early::Share(share) => age >= scaled(self.fresh_for, share.clamp(0.0, 1.0)),
@@ -147,6 +148,7 @@ mod tests {
             (0..1_000).filter(|n| entry_state(*n) == EntryState::Early).count()
         };
         assert_eq!(early(5_000), 0);
+
         let counts = [early(9_000), early(9_800), early(9_900), early(9_990)];
         assert!(
             counts[0] <= 1 && counts[1] > 100 && counts[2] > 300 && counts[3] > 850,

@@ -320,6 +320,7 @@ where
         {
             return result;
         }
+
         let deadline = Deadline(begun.plus(self.settings.load_within));
         let error = match within(world, deadline, load()).await {
             Ok(Ok(loaded)) => return Ok(self.store_loaded(world, key, (begun, removals), loaded)),

@@ -134,6 +134,7 @@ impl<B: Clone> ResponseCache<B> {
         let took = times.now.since(times.asked_at);
         let validity = rules::validity_of(settings, request, response, times.wall, took)?;
         let mut varied = rules::varied(request.headers, response.headers)?;
+
         // Servers that read a cookie or an API key seldom say so in `Vary`.
         let directives = Directives::of(response.headers);
         if settings.shared && !directives.public && directives.s_maxage.is_none() {
@@ -145,6 +146,7 @@ impl<B: Clone> ResponseCache<B> {
                 names.map(|name| (name.clone(), rules::header_values(request.headers, name))),
             );
         }
+
         let headers = response.headers;
         let kept = headers.iter().filter(|(name, _)| rules::is_stored_header(name, headers));
         let headers: HeaderMap = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -162,6 +164,7 @@ impl<B: Clone> ResponseCache<B> {
             never_stale: validity.never_stale,
             shareable: validity.shareable,
         });
+
         if self.put(request, Arc::clone(&stored), times.asked_at) {
             Ok(stored)
         } else {
@@ -211,6 +214,7 @@ impl<B: Clone> ResponseCache<B> {
                 headers.append(name, value.clone());
             }
         }
+
         // The `Age` of the old copy does not apply after revalidation.
         if !confirmation.contains_key(header::AGE) {
             headers.remove(header::AGE);
@@ -301,6 +305,7 @@ impl<B: Clone> ResponseCache<B> {
         let removed = self.removed(&key).load(SeqCst);
         let newest = self.0.store.get(&key).and_then(|variants| variants.last().cloned());
         let varied = newest.iter().flat_map(|stored| stored.varied.iter().map(|(name, _)| name));
+
         // A request after a write must not join a flight from before it.
         key.push('\n');
         key.push_str(&removed.to_string());
@@ -334,6 +339,7 @@ impl<B: Clone> ResponseCache<B> {
         let mut variants: Vec<Arc<Stored<B>>> = others.collect();
         variants.drain(..(variants.len() + 1).saturating_sub(VARIANTS_MAX));
         variants.push(stored);
+
         let bytes = key.len() + variants.iter().map(|stored| stored.bytes).sum::<usize>();
         let removed = self.removed(&key);
         let mut is_current = true;

@@ -68,6 +68,7 @@ pub(super) fn validity_of(
     let request_directives = Directives::of(request.headers);
     let directives = Directives::of(response.headers);
     check_storable(settings, request, response, &request_directives, &directives)?;
+
     let date = time(response.headers, &header::DATE);
     let age = age_on_arrival(response.headers, date, arrived, took);
     let fresh_for = explicitly_fresh(settings, response.headers, &directives, date, arrived)
@@ -89,6 +90,7 @@ pub(super) fn validity_of(
         never_stale,
         shareable: !settings.shared || is_shareable(&directives),
     };
+
     let is_useful = fresh_for > age
         || !(validity.stale_for.is_zero() && validity.on_error_for.is_zero())
         || has_validator(response.headers);
@@ -110,6 +112,7 @@ fn check_storable(
     if !is_final || status == StatusCode::NOT_MODIFIED {
         return Err(Uncacheable::Status);
     }
+
     let is_understood = HEURISTIC.contains(&status.as_u16());
     if directives.must_understand && !is_understood {
         return Err(Uncacheable::Status);
@@ -119,6 +122,7 @@ fn check_storable(
     {
         return Err(Uncacheable::NoStore);
     }
+
     if settings.shared {
         if directives.private {
             return Err(Uncacheable::Private);
@@ -131,6 +135,7 @@ fn check_storable(
             return Err(Uncacheable::Private);
         }
     }
+
     let explicit = directives.public
         || directives.max_age.is_some()
         || (settings.shared && directives.s_maxage.is_some())
@@ -185,6 +190,7 @@ fn heuristically_fresh(
     if !settings.fresh_for.is_zero() {
         return Some(settings.fresh_for);
     }
+
     let modified = time(response.headers, &header::LAST_MODIFIED);
     let guess = modified.map(|modified| {
         let unchanged_for = date.unwrap_or(arrived).since(modified).as_secs_f64();
@@ -276,6 +282,7 @@ pub(super) fn is_stored_header(name: &HeaderName, headers: &HeaderMap) -> bool {
         "transfer-encoding",
         "upgrade",
     ];
+
     let listed = headers.get_all(header::CONNECTION).iter().any(|value| {
         let names = value.to_str().unwrap_or_default().split(',');
         names.into_iter().any(|item| item.trim().eq_ignore_ascii_case(name.as_str()))

@@ -76,6 +76,7 @@ impl<K: Clone + Eq + Hash, V: Clone> Store<K, V> {
             .weight_capacity(bytes_max as u64)
             .build()
             .expect("a capacity was given");
+
         let hasher = DefaultHashBuilder::default();
         let lifecycle = DefaultLifecycle::default();
         let cache = Cache::with_options(options, ByWeight, hasher, lifecycle);

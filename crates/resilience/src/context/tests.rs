@@ -102,6 +102,7 @@ fn calls_of_one_trace_have_one_rank() {
     assert_eq!(first, rank(&format!("00-{trace}-00f067aa0ba902b7-00")), "another span of it");
     assert_ne!(first, rank(&format!("00-{other}-b7ad6b7169203331-01")));
     assert_eq!(rank("nonsense"), crate::Rank::default(), "not the first to be shed");
+
     let named = |name: &str| match name {
         "outrigger-cohort" => Some("3"),
         "traceparent" => Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),

@@ -24,6 +24,7 @@ impl CallContext {
             header(header::ENVOY_TIMEOUT_MS).and_then(parse_timeout_ms),
             header(header::REQUEST_TIMEOUT).and_then(parse_request_timeout),
         ];
+
         let left = left.into_iter().flatten().fold(incoming.limit, Duration::min);
         let is_set = |name| header(name).map(str::trim) == Some("1");
         let number = |name| header(name).and_then(|text| text.trim().parse::<u32>().ok());
@@ -85,6 +86,7 @@ impl Pushback {
             },
             None => Self::None,
         };
+
         let grpc = match header(header::GRPC_PUSHBACK).map(str::trim) {
             // An invalid value means "do not retry", by gRPC's retry specification.
             Some(text) => parse_timeout_ms(text).map_or(Self::No, Self::After),
@@ -135,6 +137,7 @@ pub fn parse_grpc_timeout(text: &str) -> Option<Duration> {
     if digits.is_empty() || digits.len() > 8 {
         return None;
     }
+
     let amount = digits_only(digits)?;
     let left = match unit {
         "H" => Duration::from_secs(amount * 3_600),
@@ -209,6 +212,7 @@ impl GrpcTimeout {
         } else {
             (99_999_999, b'S')
         };
+
         let mut text = [unit; 9];
         let digits = amount.checked_ilog10().unwrap_or(0) as usize + 1;
         let mut rest = amount;
@@ -259,6 +263,7 @@ impl Headers {
         if self.attempt > 1 {
             set(header::ATTEMPT, format_args!("{}", self.attempt));
         }
+
         // A hedge's calls are hedges too: every hop that has to shed drops them first.
         if self.hedge || self.context.hedge {
             set(header::HEDGE, format_args!("1"));

@@ -26,11 +26,13 @@ async fn run_reference<Fut: Future<Output = u16>>(
     if policy.retry.is_some() {
         watch.applied(Part::Retry);
     }
+
     for number in 1.. {
         let now = world.mono();
         if deadline.expired(now) {
             return Err(GaveUp::DeadlinePassed { attempts: number - 1 });
         }
+
         let own = policy.timeout.map(|timeout| Deadline(now.plus(timeout)));
         let until = own.map_or(deadline, |own| deadline.earliest(own));
         let watched = BreakerWatch::begin(Some(watch), state.breaker(), now);
@@ -46,10 +48,12 @@ async fn run_reference<Fut: Future<Output = u16>>(
             };
             permit.record(!failed, world.mono());
         }
+
         if ended.is_err() && until < deadline {
             watch.activated(Part::Timeout);
         }
         watched.end(world.mono());
+
         let retry = policy.retry.as_ref();
         let wait = retry.and_then(|retry| retry.next(number, class, world.random()));
         let wait = wait.map(|wait| wait.max(RETRY_DELAY_MIN)).filter(|wait| {
@@ -106,6 +110,7 @@ fn observe(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bo
                     answer
                 }
             };
+
             let deadline = Deadline::after(&*world, budget);
             let result = if stacked {
                 let class = |status: &u16| http(*status);
@@ -117,6 +122,7 @@ fn observe(policy: &Policy, script: &[(u64, u16)], budget: Duration, stacked: bo
             ends.push(world.mono());
             world.sleep(300 * MS).await;
         }
+
         let phase = state.breaker().map(|breaker| breaker.status(world.mono()).phase);
         let reports = std::mem::take(&mut *recorder.0.lock());
         Observed { results, starts: starts.into_inner(), ends, reports, phase }

@@ -100,6 +100,7 @@ async fn each_part_reports_to_the_observer() {
     let recorder = Arc::<RecordingWatch>::default();
     let state = PolicyState::new(&policy).watched_by(recorder.clone());
     let deadline = Deadline::after(&*world, 60 * SECOND);
+
     // The first attempt hangs, the second fails and opens the breaker, which ends it.
     let outcome = run(&*world, &policy, &state, deadline, http, |attempt| {
         let world = world.clone();
@@ -111,6 +112,7 @@ async fn each_part_reports_to_the_observer() {
         }
     });
     assert_eq!(outcome.await, Ok(503));
+
     let refused = answers(&*world, &policy, &state, &[200]).await;
     assert!(matches!(refused, (Err(GaveUp::Open(_)), 0)), "{refused:?}");
     let reports = std::mem::take(&mut *recorder.0.lock());
@@ -187,12 +189,14 @@ async fn timed_out_attempts_are_failures_and_are_retried() {
         breaker: opens_after(3),
         ..Policy::default()
     };
+
     let state = PolicyState::new(&policy);
     let deadline = Deadline::after(&*world, 60 * SECOND);
     let hang = |_| std::future::pending::<u16>();
     let outcome = run(&*world, &policy, &state, deadline, http, hang).await;
     assert_eq!(outcome, Err(GaveUp::TimedOut { after: SECOND, attempts: 2 }));
     assert_eq!(world.mono(), Mono(0).plus(3 * SECOND));
+
     let outcome = run(&*world, &policy, &state, deadline, http, hang).await;
     assert_eq!(outcome, Err(GaveUp::TimedOut { after: SECOND, attempts: 1 }));
     assert_eq!(status(&state, &*world).phase, Phase::Open);

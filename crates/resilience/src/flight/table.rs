@@ -161,6 +161,7 @@ impl<K: Eq, V> Shard<K, V> {
             let driver = None;
             self.flights.push(Flight { key, hash, started, load, waiting, next, driver, others });
         }
+
         let Self { known, flights, .. } = self;
         known.insert_unique(hash, at, |at| flights[*at].hash);
         at

@@ -99,6 +99,7 @@ async fn the_first_caller_may_leave() {
     let timed = within(&*world, Deadline(start.plus(Duration::from_millis(20))), join());
     let mut timed = pin!(timed);
     assert!(futures_poll(timed.as_mut()).is_pending());
+
     let rest: Vec<_> = (0..999).map(|_| tokio_spawn(&*world, join())).collect();
     assert!(timed.await.is_err());
     for answer in rest {
@@ -126,6 +127,7 @@ async fn every_later_driver_may_leave_too() {
     });
     let waiters: Vec<_> = waiters.collect();
     assert_eq!(join().await, Ok(1));
+
     for waiter in waiters {
         assert!(waiter.await.unwrap().is_err());
     }
@@ -169,6 +171,7 @@ async fn a_hung_load_is_forgotten() {
     let hung = tokio_spawn(&*world, hung);
     world.sleep(Duration::from_millis(499)).await;
     assert!(!flights.join(7, world.mono(), load(&world, 1, &counts)).unwrap().is_first());
+
     world.sleep(Duration::from_millis(1)).await;
     let fresh = flights.join(7, world.mono(), load(&world, 1, &counts)).unwrap();
     assert_eq!(fresh.await, Ok(1));
@@ -201,6 +204,7 @@ fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
     };
     let mut waiters = vec![flights.join(7, Mono(0), load).unwrap()];
     waiters.extend((0..99).map(|_| flights.join(7, Mono(0), std::future::pending).unwrap()));
+
     let counters: Vec<Arc<CountingWaker>> = (0..100).map(|_| Arc::default()).collect();
     let mut poll_all = || {
         let polls =
@@ -208,6 +212,7 @@ fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
         polls.filter(|polled| polled.is_ready()).count()
     };
     assert_eq!(poll_all(), 0);
+
     for step in 1..=10 {
         let waker = {
             let mut progress = progress.lock();
@@ -219,6 +224,7 @@ fn progress_wakes_the_driver_and_completion_wakes_each_waiter_once() {
             assert_eq!(poll_all(), 0);
         }
     }
+
     let wakes = || counters.iter().map(|counter| counter.0.load(SeqCst)).collect::<Vec<_>>();
     assert_eq!((wakes()[0], wakes()[1..].iter().sum::<u32>()), (10, 0), "followers sleep");
     assert_eq!(poll_all(), 100);
@@ -277,6 +283,7 @@ async fn a_flight_begun_at_an_unknown_time_is_as_old_as_its_first_wait() {
     let mut hung = join_at();
     wait(10).await;
     assert_eq!(poll(&mut hung, &Arc::default()), Poll::Pending);
+
     wait(29).await;
     assert!(!join_at().is_first());
     wait(1).await;
@@ -303,6 +310,7 @@ fn flights_may_be_nested() {
             };
             within.join(outer + 1_000, Mono(0), inner).unwrap().await.unwrap() + 1
         };
+
         let mut joined = flights.join(outer, Mono(0), load).unwrap();
         let polled = poll(&mut joined, &Arc::default());
         assert_eq!(polled, if outer % 2 == 0 { Poll::Ready(Ok(6)) } else { Poll::Pending });

@@ -158,6 +158,7 @@ where
                     Some(Arc::clone(&unshared)),
                 )
             };
+
             let fetched = match shared.flights.join(key, now, fetch) {
                 Ok(joined) => joined.await.unwrap_or(Fetched::NotShared),
                 Err(_) => Fetched::NotShared,
@@ -262,6 +263,7 @@ where
         Lookup::Ask(stored) => Some(stored),
         _ => None,
     };
+
     let mut request = Request::from_parts(request_copy.parts.clone(), B::default());
     // The response is for all waiters, so each client's conditions are checked against it afterwards.
     request.headers_mut().remove(header::IF_NONE_MATCH);
@@ -270,6 +272,7 @@ where
         request.headers_mut().insert(name, value);
     }
     debug_assert_eq!(request.method(), Method::GET);
+
     let sent = send(inner, request).await;
     let now = shared.world.mono();
     let response = match sent {
@@ -282,6 +285,7 @@ where
     if let Some(hit) = shared.cache.stale_if_error(&request_copy.head(), now) {
         return Fetched::StaleOnError(hit.stored);
     }
+
     match response {
         Ok(response) => {
             shared.store(&request_copy, cached.as_deref(), response, asked_at, unshared)
@@ -326,6 +330,7 @@ impl<D: Clone, E> Shared<D, E> {
         if let Ok(stored) = result {
             return Fetched::Cached(stored);
         }
+
         if let Some(unshared) = unshared {
             *unshared.lock() = Some(response);
         }

@@ -66,6 +66,7 @@ where
         }
         let world = Arc::clone(world);
         let answer = answer.clone();
+
         // A dropped or aborted request never reaches the service.
         let is_sent = !plan.drops && plan.abort.is_none();
         let call = is_sent.then(|| self.inner.call(request));

@@ -99,6 +99,7 @@ where
                 .take()
                 .map_or(Poll::Pending, |why| Poll::Ready(Err(Denied::Refused(why))));
         };
+
         let answer = ready!(call.poll(cx));
         if let Some(observer) = this.observer.take() {
             observer.ended(&answer);

@@ -71,6 +71,7 @@ async fn a_breaker_opens_on_failures_and_on_calls_that_an_outer_timeout_cancels(
         let layer = BreakerLayer::new(world.clone(), breaker.clone(), outcome);
         let mut service = layer.layer(backend.clone());
         assert_eq!(service.call(GOOD).await, Ok(200));
+
         let bad = if hangs {
             Request { ms: 60_000, status: 200 }
         } else {
@@ -82,6 +83,7 @@ async fn a_breaker_opens_on_failures_and_on_calls_that_an_outer_timeout_cancels(
             assert_eq!(answer.is_err(), hangs);
         }
         assert_eq!(breaker.status(world.mono()).phase, Phase::Open);
+
         let before = backend.calls.load(SeqCst);
         let refused = service.call(GOOD).await;
         assert!(matches!(refused, Err(Denied::Refused(Open::Tripped { .. }))), "{refused:?}");
@@ -110,6 +112,7 @@ async fn a_bulkhead_queues_admits_and_refuses() {
     assert_eq!((first, second), (Ok(200), Ok(200)));
     assert!(matches!(third, Err(Denied::Refused(Refused { why: RefusalReason::Full, .. }))));
     assert_eq!(backend.calls.load(SeqCst), 2);
+
     // A waiter is refused when its wait times out, and a dropped call frees its permit.
     let hanging = service.call(Request { ms: 60_000, status: 200 });
     let waits = service.call(slow).await;
@@ -146,6 +149,7 @@ async fn a_throttle_holds_back_calls_to_an_overloaded_service() {
         assert_ne!(service.call(Request { ms: 0, status: 500 }).await, Ok(200));
     }
     assert_eq!(backend.calls.load(SeqCst), 1_000, "an error is an answer");
+
     let mut held_back = 0;
     for _ in 0..5_000 {
         let refused = service.call(Request { ms: 0, status: 503 }).await;

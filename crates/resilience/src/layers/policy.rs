@@ -135,6 +135,7 @@ where
                     service.call(request).await
                 }
             });
+
             match called.await.result {
                 Ok(Ok(answer)) => Ok(answer),
                 Ok(Err(error)) => Err(Refusal::Service(error)),

@@ -175,6 +175,7 @@ impl AdaptiveLimit {
         if ended == Ended::Dropped {
             self.dropped.fetch_add(1, Relaxed);
         }
+
         let usual = self.service_us.load(Relaxed);
         let max_us = if usual == 0 { CALL >> 21 } else { usual.saturating_mul(10).min(CALL >> 21) };
         let took_us = whole_micros(took).min(max_us);
@@ -182,6 +183,7 @@ impl AdaptiveLimit {
         if in_flight > self.peak.load(Relaxed) {
             self.peak.fetch_max(in_flight, Relaxed);
         }
+
         // Close the window early at half the counter's range, long before it overflows.
         let counter_full = before / CALL >= (1 << 19);
         if now.0 >= self.ends.load(Relaxed) || counter_full {
@@ -202,6 +204,7 @@ impl AdaptiveLimit {
             self.begin(&mut search, now);
             return None;
         }
+
         let calls = self.calls.load(Relaxed);
         let length = now.since(search.began);
         let span = search.window();
@@ -209,6 +212,7 @@ impl AdaptiveLimit {
             self.ends.store(now.plus(span / 4).0, Relaxed);
             return None;
         }
+
         let calls = self.calls.swap(0, AcqRel);
         let count = calls / CALL;
         let sum_us = calls % CALL;
@@ -222,6 +226,7 @@ impl AdaptiveLimit {
         let smooth = if before == 0 { mean_us } else { (before * 3 + mean_us) / 4 };
         self.service_us.store(smooth, Relaxed);
         self.service_at.store(now.0, Relaxed);
+
         // The first window only sets the window length: its calls found no queue.
         let first = search.rtt_us == 0.0;
         search.rtt_us = stats.rtt_us;
@@ -229,6 +234,7 @@ impl AdaptiveLimit {
         if first {
             return None;
         }
+
         let limit = self.limit.load(Relaxed);
         let next = search.next(limit, &stats).clamp(self.settings.min, self.settings.max);
         if next != limit {
@@ -316,12 +322,14 @@ impl Search {
             self.phase = SearchPhase::Starting;
             return before;
         }
+
         if let SearchPhase::Probing { limit: before } = self.phase {
             self.base_us = stats.rtt_us;
             self.phase = SearchPhase::Steady;
             self.windows = 0;
             return before;
         }
+
         if !saturated {
             let weight = if self.base_us == 0.0 || stats.rtt_us < self.base_us { 1.0 } else { 0.2 };
             self.base_us += (stats.rtt_us - self.base_us) * weight;
@@ -350,11 +358,13 @@ impl Search {
             }
         }
         self.windows += 1;
+
         let lg = current.log10().max(0.0);
         if self.windows >= PROBE_EVERY_WINDOWS && limit > 2 {
             self.phase = SearchPhase::Probing { limit };
             return rounded((current * 0.75).min(current - 3.0 - 2.0 * lg)).max(1);
         }
+
         let waiting = current * (1.0 - self.base_us / stats.rtt_us).max(0.0);
         // Require two windows in a row: the first may have begun before the target changed.
         let exceeds = waiting > 2.0 + 2.0 * lg;

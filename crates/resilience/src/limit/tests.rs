@@ -66,6 +66,7 @@ impl Server {
                 // Half a millisecond on the wire.
                 self.running.push(Reverse((ends + 500_000, self.now)));
             }
+
             let in_flight = self.running.len() as u32;
             let Reverse((ends, start)) = self.running.pop().unwrap();
             self.now = self.now.max(ends);
@@ -112,6 +113,7 @@ fn the_limit_is_stable_over_half_an_hour_of_overload() {
     limits.sort_unstable();
     let middle = f64::from(limits[90]);
     assert!((20.0..=27.0).contains(&middle), "{limits:?}");
+
     // A tenth of the samples may fall into a probing window.
     assert!(
         f64::from(limits[18]) >= middle * 0.8 - 1.0 && f64::from(limits[162]) <= middle * 1.2 + 1.0,
@@ -128,6 +130,7 @@ fn follows_a_capacity_that_halves() {
     let limit = server.limit.limit();
     assert!((10..=17).contains(&limit), "fewer workers: {limit}");
     assert!(server.run(10.0) > 0.9);
+
     server.resize(20, 10.0);
     server.run(10.0);
     assert!(server.run(10.0) > 0.9, "and back");

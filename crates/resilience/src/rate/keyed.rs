@@ -136,6 +136,7 @@ impl KeyedRateLimiter {
         let Some(shard) = self.shards.get(shard) else {
             return work(self.algorithm, self.quota, &mut debt);
         };
+
         // The bits below the shard's, scaled to the number of sets.
         let set = (u128::from(key << 4) * self.sets as u128) >> 64;
         let mut sets = shard.lock();
@@ -147,6 +148,7 @@ impl KeyedRateLimiter {
             places.fold(SET, |at, (slot, stored)| if *stored == key { slot } else { at });
         let slot = if position < SET { position } else { self.vacate(set, key, now) };
         debt = [set[1][slot], set[2][slot]];
+
         let result = work(self.algorithm, self.quota, &mut debt);
         [set[1][slot], set[2][slot]] = debt;
         result
@@ -162,6 +164,7 @@ impl KeyedRateLimiter {
                 Counters::from_words(set[1][slot], set[2][slot]).debt(self.quota, now)
             }
         };
+
         let least = (0..SET).map(|slot| (owed(slot), slot)).min();
         let (owed, slot) = least.unwrap_or_default();
         if owed > 0 {

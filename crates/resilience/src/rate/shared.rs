@@ -123,9 +123,11 @@ impl ShareLedger {
                 self.leases.len() - 1
             }
         };
+
         let left = rate.saturating_sub(self.sum(|held| held.node != node));
         let Some(own) = self.leases.get_mut(index) else { return Grant { share_milli: 0, lease } };
         own.demand_milli = demand_milli;
+
         let share_milli = self.fair(demand_milli, rate).min(left);
         if let Some(own) = self.leases.get_mut(index) {
             own.share_milli = share_milli;
@@ -301,6 +303,7 @@ impl ShareHolder {
             // Nothing to fall back on: the first share is still to come.
             OnLoss::LastShare | OnLoss::Closed => return Some(self.fixed_decision(false)),
         };
+
         if !held.lost {
             held.lost = true;
             self.bucket.retune(self.quota(even), now);
@@ -340,6 +343,7 @@ impl ShareHolder {
         if held.counted_from.is_some() && now < held.renew_at {
             return None;
         }
+
         let lease = self.terms.lease();
         let Some(from) = held.counted_from else {
             // The demand is unknown at first: ask for the whole limit and get the unleased part.
@@ -349,6 +353,7 @@ impl ShareHolder {
             return Some(self.terms.rate_milli);
         };
         held.renew_at = now.plus(lease / 4);
+
         let counted_ns = whole_nanos(now.since(from));
         if counted_ns >= whole_nanos(lease / 4) {
             let requested = self.requested.swap(0, Relaxed);

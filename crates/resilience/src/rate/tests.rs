@@ -29,6 +29,7 @@ fn gcra_admits_its_rate_over_every_interval_and_in_the_long_run() {
             admitted.push(now);
         }
     }
+
     for (index, from) in admitted.iter().enumerate() {
         for ahead in [1, 10, 49, 50, 51, 100, 1_000, 10_000] {
             if let Some(to) = admitted.get(index + ahead) {
@@ -37,6 +38,7 @@ fn gcra_admits_its_rate_over_every_interval_and_in_the_long_run() {
             }
         }
     }
+
     let busy = RateLimiter::new(Algorithm::Gcra, quota);
     let admitted = (0..1_000_000_u64).filter(|n| busy.decide(1, Mono(n * 100_000)).allowed).count();
     assert!((99_900..=100_150).contains(&admitted), "100 s at 1000 a second: {admitted}");
@@ -76,6 +78,7 @@ fn a_refusal_costs_nothing_and_an_impossible_cost_has_no_retry_after() {
             assert!(!limiter.decide(4, at(0)).allowed);
         }
         assert!(limiter.decide(3, at(0)).allowed);
+
         limiter.refund(2, at(0));
         assert_eq!(limiter.decide(2, at(0)).remaining(), 0);
         assert_eq!(
@@ -102,6 +105,7 @@ fn a_bucket_shapes_within_its_bound_and_keeps_its_tokens_when_retuned() {
         .map(|wait| wait.as_millis())
         .collect();
     assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 10, 20, 30, 40, 50]);
+
     let bucket = TokenBucket::new(Quota::new(100, SECOND).with_burst(10));
     assert!(bucket.take(6, at(0)).allowed);
     bucket.retune(Quota::new(1_000, SECOND).with_burst(100), at(0));
@@ -119,9 +123,11 @@ fn a_million_keys_stay_within_their_slots() {
         let quota = Quota::new(5, Duration::from_secs(60));
         let limiter = KeyedRateLimiter::new(algorithm, quota, 1_000, 1);
         assert!(limiter.capacity() <= 2_048);
+
         for _ in 0..5 {
             assert!(limiter.decide(&["victim"], 1, at(60_000)).allowed);
         }
+
         for key in 0..1_000_000_u64 {
             let now = at(60_000 + key / 100_000);
             let mut digits = [0; 16];
@@ -152,6 +158,7 @@ fn keys_up_to_the_capacity_are_remembered() {
     assert!(wrong < 300, "{wrong} of 30000");
     limiter.refund(&["user-7"], 1, at(3));
     assert!(limiter.decide(&["user-7"], 1, at(3)).allowed);
+
     // An hour later all slots are free, without any cleanup.
     let before = limiter.forgotten();
     for n in 0..5_000 {
@@ -237,6 +244,7 @@ fn without_the_ledger_the_last_shares_hold() {
     for from in (5_000..34_000).step_by(1_000) {
         assert!((900..=1_100).contains(&cluster.second(from)), "{}", cluster.second(from));
     }
+
     let mut closed = Cluster::new(2, OnLoss::Closed);
     closed.run(3_000, |_| 2, |_| true);
     closed.run(3_000, |_| 2, |_| false);

@@ -35,6 +35,7 @@ impl Counters {
         if allowed {
             self.now = self.now.saturating_add(u32::try_from(cost).unwrap_or(u32::MAX));
         }
+
         let used = if allowed { used + cost } else { used };
         let left_in_window = quota.per_ns - passed;
         let reset = match (self.now, self.before) {

@@ -129,6 +129,7 @@ impl Shedder {
         let served = f64::from(self.served.swap(0, Relaxed));
         let refused = f64::from(self.refused.swap(0, Relaxed));
         let busy = self.busy.swap(0, Relaxed) != 0;
+
         // A gap between windows means that no call came, not that none was served.
         let idle = now.0.saturating_sub(ends) > WINDOW_NS;
         let arrivals: Vec<u32> =
@@ -136,6 +137,7 @@ impl Shedder {
         let total: u64 = arrivals.iter().map(|arrivals| u64::from(*arrivals)).sum();
         let offered = float(total.saturating_sub(control.offered_before));
         control.adjust(served, if idle { 0.0 } else { refused }, busy && !idle);
+
         let over = (offered / served.max(1.0)).min(RETRY_AFTER_MAX.into()).max(1.0);
         #[expect(
             clippy::cast_possible_truncation,
@@ -145,6 +147,7 @@ impl Shedder {
         let retry_after = if control.keep < 1.0 { over as u32 } else { 1 };
         self.retry_after_s.store(retry_after, Relaxed);
         self.level.store(level(&arrivals, total, control.keep), Relaxed);
+
         // An eighth decays per window, so the counts cover about the last second.
         let mut left = 0;
         for (counter, arrivals) in self.arrivals.iter().zip(arrivals) {
@@ -192,6 +195,7 @@ fn level(arrivals: &[u32], total: u64, keep: f64) -> u16 {
     if keep >= 1.0 || total == 0 {
         return 0;
     }
+
     let budget = float(total) * keep;
     let mut above = 0_u64;
     let mut lowest = arrivals.len();
@@ -268,6 +272,7 @@ mod tests {
         assert_eq!(control.keep, 1.0, "once may be chance");
         control.adjust(100.0, 100.0, true);
         assert_eq!(control.keep, 0.5);
+
         // Thirty more than usual in one window, thirty fewer in the next.
         for (served, refused) in [(100.0, 36.0), (76.0, 0.0), (100.0, 6.0)] {
             control.adjust(served, refused, true);

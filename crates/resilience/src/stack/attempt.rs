@@ -133,6 +133,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         if let Some(pass) = self.pass.take() {
             report_to_breaker(pass, policy, end, verdict, now);
         }
+
         // A status that any endpoint would have returned does not count against this one.
         let health = match end {
             AttemptEnd::Report(Report {
@@ -141,6 +142,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
             _ => verdict,
         };
         report_to_endpoint::<T>(endpoint, end, health, self.attempt.hedge, now);
+
         let accepted = match end {
             AttemptEnd::Report(report) => Some(!report.overloaded()),
             AttemptEnd::TimedOut => Some(true),
@@ -149,6 +151,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
         if let Some((throttle, accepted)) = state.throttle().zip(accepted) {
             throttle.ended(self.rank, accepted, now);
         }
+
         if let HeldPermit::Owned(permit) = std::mem::replace(&mut self.permit, HeldPermit::None) {
             permit.finish(ended(end, verdict), now);
         }
@@ -161,6 +164,7 @@ impl<'a, T: Target> RunningAttempt<'a, T> {
                 _ => {}
             }
         }
+
         if matches!(end, AttemptEnd::TimedOut) && self.ends_before_call {
             self.stack.activated(crate::Part::Timeout);
         }
@@ -204,6 +208,7 @@ impl<'a, T: Target> CallState<'a, T> {
             self.stack.report_decision(reason::BREAKER_OPEN);
             return Err(open.into());
         }
+
         let deadline = Some(self.context.deadline);
         match bulkhead.enter(&PermitRequest { rank: self.rank, deadline, exempt: false }, now) {
             Ok(Entry::Seated(permit)) => {
@@ -245,6 +250,7 @@ impl<'a, T: Target> CallState<'a, T> {
             self.stack.report_decision(reason::NO_ENDPOINT);
             return Err(GaveUp::NotAdmitted { reason: reason::NO_ENDPOINT, retry_after: None });
         };
+
         let left = self.attempts.left(policy.retry.as_ref());
         let number = self.attempts.begin();
         held.withdrawals = Withdrawals { common: self.retry_withdrawal.take(), hedge: None };
@@ -282,6 +288,7 @@ impl<'a, T: Target> CallState<'a, T> {
         };
         let watched = self.stack.watched(now);
         let endpoint = self.target.pick(self.attempts.tried(), now, world);
+
         // With several endpoints, a second copy to the same one would wait behind the first.
         let endpoint = endpoint.filter(|endpoint| {
             T::id(endpoint).is_none_or(|id| !self.attempts.tried().contains(id))
@@ -300,6 +307,7 @@ impl<'a, T: Target> CallState<'a, T> {
         };
         let number = self.attempts.begin_hedge();
         self.stack.report_decision(reason::HEDGE);
+
         let mut held = RunningAttempt::new(self.stack, self.rank);
         held.watched = watched;
         held.pass = pass;

@@ -184,6 +184,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
             self.outcome = Some(outcome);
             return Poll::Ready(Event::Ended(Which::Second));
         }
+
         let first = first.is_some().then(|| self.held.deadline());
         let second = self.second.as_ref().map(|second| second.held.deadline());
         self.call_state.poll_timers(first, second, cx)
@@ -259,6 +260,7 @@ impl<'a, T: Target, O, Fut: Future<Output = O>> Call<'a, T, O, Fut> {
                 why
             }
         };
+
         let failed = Matching::default().has(report.class) && why != Some(reason::RETRY_UNMATCHED)
             || report.class == Class::Permanent;
         if failed && let Some(why) = why {

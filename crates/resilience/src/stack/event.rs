@@ -38,6 +38,7 @@ impl<T: Target> CallState<'_, T> {
             let at = [first, second, hedge].into_iter().flatten().min();
             let Some(at) = at else { return Poll::Pending };
             ready!(self.timer.poll(world, at, cx));
+
             // Treat a timer that fires slightly early as on time.
             let now = world.mono().max(at);
             if first.is_some_and(|first| now >= first) {

@@ -233,6 +233,7 @@ impl<'a, T: Target> CallState<'a, T> {
             self.context.deadline = self.context.deadline.earliest(Deadline(now.plus(overall)));
         }
         watch::begin(state.watch(), policy);
+
         let limited = match &policy.share {
             Some(share) => Some(share.decide(1, now)),
             None => state.rate().map(|rate| rate.decide(1, now)),
@@ -242,6 +243,7 @@ impl<'a, T: Target> CallState<'a, T> {
             let retry_after = decision.retry_after;
             return Err(GaveUp::NotAdmitted { reason: reason::RATE_LIMITED, retry_after });
         }
+
         if let Some(throttle) = state.throttle()
             && throttle.admit(self.rank, world.random(), now).is_err()
         {
@@ -287,6 +289,7 @@ impl<'a, T: Target> CallState<'a, T> {
         if state.breaker().is_some_and(|breaker| breaker.peek(at).is_err()) {
             return Err(reason::RETRY_BREAKER);
         }
+
         self.retry_withdrawal = match state.budget().map(|budget| budget.withdraw(now)) {
             None => None,
             Some(Ok(permit)) => Some(permit),

@@ -90,6 +90,7 @@ async fn the_hedge_of_a_slow_attempt_wins() {
     assert_eq!((called.result, called.attempts, called.hedged), (Ok(201), 2, true));
     assert_eq!(world.mono().since(begun), 25 * MS);
     assert!(!made[0].hedge && made[1].hedge);
+
     let counts = state.breaker().unwrap().status(world.mono()).counts;
     // The loser's permit is released without an outcome.
     assert_eq!((counts.total_successes, counts.total_failures), (1, 0));
@@ -117,6 +118,7 @@ async fn a_failed_attempt_does_not_cancel_the_other() {
         // Both fail: the later response is returned.
         ([(30 * MS, 503), (50 * MS, 500)], Ok(500)),
     ];
+
     for retry in [None, retry(1, 10 * MS)] {
         let policy = Policy { retry, ..hedging(20 * MS) };
         let state = filled(&*world, &policy);
@@ -181,6 +183,7 @@ async fn a_hedge_and_a_retry_go_elsewhere() {
     let policy = Policy { retry: retry(2, 10 * MS), ..hedging(20 * MS) };
     let state = filled(&*world, &policy);
     world.sleep(SECOND).await;
+
     let balancer = Balancer::new(BalanceSettings { outliers: None, ..BalanceSettings::default() });
     balancer.update(["a", "b", "c"].map(|name| Endpoint::new(name, name)), world.mono());
     for _ in 0..20 {
@@ -195,6 +198,7 @@ async fn a_hedge_and_a_retry_go_elsewhere() {
                 503
             }
         });
+
         let called = called.await;
         let mut endpoints = endpoints.into_inner();
         endpoints.sort_unstable();
@@ -236,6 +240,7 @@ async fn do_not_retry_is_obeyed_and_propagated() {
     let called = stack.call(get(&*world), &(), refused, |_, ()| async { 503 }).await;
     assert_eq!((called.attempts, called.reason), (1, Some(reason::RETRY_REFUSED)));
     assert_eq!(called.pushback, Pushback::No, "and passed on");
+
     for (status, pushback) in [(200, Pushback::None), (404, Pushback::None), (500, Pushback::No)] {
         let (called, _) = scripted(&world, (&policy, &state), get(&*world), &[(MS, status)]).await;
         assert_eq!(called.pushback, pushback, "{status}");
@@ -290,6 +295,7 @@ async fn an_attempt_gets_its_part_of_the_time_and_no_more() {
     let (called, made) =
         scripted(&world, (&policy, &state), get(&*world), &[(60 * SECOND, 200)]).await;
     assert_eq!(called.attempts, 3);
+
     let limits: Vec<u64> = made.iter().map(|attempt| attempt.limit.as_secs()).collect();
     assert_eq!(limits, [3, 2, 2], "a third of nine seconds, and then of what the waits leave");
     assert!(world.mono().since(Mono(0)) <= 9 * SECOND + MS);
@@ -360,9 +366,11 @@ async fn the_adaptive_timeout_follows_the_latency() {
         async move { scripted(&world, (&policy, &state), get(&*world), &[(takes, 200)]).await.0 }
     };
     assert_eq!(call(SECOND).await.result, Ok(200), "not warm: the fixed timeout holds");
+
     for _ in 0..1_000 {
         call(20 * MS).await;
     }
+
     let hung = call(SECOND).await.result;
     let Err(GaveUp::TimedOut { after, .. }) = hung else { panic!("{hung:?}") };
     assert!(after >= 40 * MS && after <= 2_200 * MS, "{after:?}");
@@ -394,6 +402,7 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
     let policy = Policy { bulkhead: Some(one), retry: retry(1, 100 * MS), ..Policy::default() };
     let state = PolicyState::new(&policy);
     let done = Arc::new(Mutex::new(Vec::new()));
+
     // The second call comes while the first one waits for its retry, the third while the second is on the wire.
     for (name, comes) in [("first", 0), ("second", 50), ("third", 60)] {
         let world = world.clone();
@@ -412,6 +421,7 @@ async fn a_permit_is_held_on_the_wire_and_not_while_waiting() {
         );
     }
     world.sleep(SECOND).await;
+
     let full = |result: &Result<u16, GaveUp>| {
         matches!(result, Err(GaveUp::NotAdmitted { reason: reason::BULKHEAD_FULL, .. }))
     };
@@ -434,6 +444,7 @@ async fn a_retry_without_a_permit_is_refunded() {
         }),
         ..Policy::default()
     };
+
     let state = PolicyState::new(&policy);
     let stack = Stack::new(&*world, &policy, &state);
     let taken = Cell::new(None);

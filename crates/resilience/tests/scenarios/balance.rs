@@ -94,6 +94,7 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
     let balancer = Balancer::new(settings);
     let endpoint = |n: usize| Endpoint::new(format!("10.0.0.{n}:80"), n);
     balancer.update((0..fleet.replicas).map(endpoint), at(0.0));
+
     let mut random = Stream(seed);
     let mut events = BinaryHeap::new();
     let mut scheduled: HashMap<u64, Event> = HashMap::new();
@@ -104,6 +105,7 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
             events.push(Reverse(((when * 1e9) as u64, numbered)));
             scheduled.insert(numbered, event);
         };
+
     let mut waiting: Vec<VecDeque<Call>> = (0..fleet.replicas).map(|_| VecDeque::new()).collect();
     let mut busy: Vec<VecDeque<(f64, Call)>> =
         (0..fleet.replicas).map(|_| VecDeque::new()).collect();
@@ -139,12 +141,14 @@ fn run(fleet: &Fleet, settings: BalanceSettings, seed: u64) -> (Outcome, Balance
                 replica
             }
         };
+
         while busy[replica].len() < WORKERS {
             let Some(call) = waiting[replica].pop_front() else { break };
             let ends = now + random.lognormal(SERVICE_S) * (fleet.slowness)(replica, now);
             busy[replica].push_back((ends, call));
             schedule(ends, Event::Done { replica }, &mut events, &mut scheduled);
         }
+
         if now > fleet.seconds + 5.0 {
             break;
         }
@@ -233,6 +237,7 @@ fn hours_of_base_errors_eject_no_endpoint() {
     };
     let balancer = Balancer::new(settings);
     balancer.update((0..9).map(|n| Endpoint::new(format!("e{n}"), ())), at(0.0));
+
     let mut random = Stream(7);
     for interval in 0..720_u64 {
         for n in 0..900_u64 {
@@ -293,6 +298,7 @@ fn no_endpoint_holds_more_than_its_bound() {
             if held.len() > 400 {
                 held.pop_front();
             }
+
             let in_flight = balancer.status(at(1.0));
             let most = in_flight.iter().map(|one| one.in_flight).max().unwrap();
             // At small numbers the bound is rounded up to whole calls.
@@ -301,6 +307,7 @@ fn no_endpoint_holds_more_than_its_bound() {
         }
         assert!(at_home > 0);
     }
+
     let most = |balancer: &Balancer<usize>| {
         let picks = balancer.status(at(1.0));
         picks.iter().map(|one| one.picks).max().unwrap()

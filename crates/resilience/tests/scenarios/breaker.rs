@@ -58,6 +58,7 @@ fn calls_cancelled_by_an_outer_timeout_open_the_breaker() {
         }
     }
     assert_eq!(opened_after, Some(5));
+
     // A target that is merely slower than the timeouts of its callers is not to blame.
     let breaker = recommended(0);
     for n in 0..1_000 {
@@ -91,6 +92,7 @@ fn one_bad_replica_of_ten_is_left_out_and_the_service_is_not() {
         let now = at(n);
         let pass = service.enter(now).unwrap();
         let mut ok = false;
+
         // One retry at another replica.
         for _ in 0..2 {
             let picked = (0..10).find_map(|_| {
@@ -138,6 +140,7 @@ fn recover(ramp: Duration) -> (u64, f64) {
                 queue.push_back((ms, permit));
             }
         }
+
         let warmth = if ms < up { 1.0 } else { (0.2 + 0.8 * (ms - up) as f64 / 8_000.0).min(1.0) };
         credit = (credit + warmth).min(2.0);
         while let Some((came, _)) = queue.front() {

@@ -41,6 +41,7 @@ impl Backend {
                 if backend.fails.load(SeqCst) > 0 {
                     return Err("down");
                 }
+
                 Ok(Loaded {
                     value,
                     bytes: 8,
@@ -81,6 +82,7 @@ async fn readers(
         drop(world.spawn("reader", Box::pin(task)));
         receiver
     });
+
     let mut done = Vec::new();
     for answer in answers.collect::<Vec<_>>() {
         done.push(answer.await.expect("every reader ends"));
@@ -113,6 +115,7 @@ async fn ten_thousand_readers_of_an_expired_entry_are_one_call() {
             .iter()
             .all(|(answer, waited)| waited.is_zero() && answer.as_ref().unwrap().value == 2)
     );
+
     world.sleep(LOAD * 2).await;
     assert_eq!(backend.calls.load(SeqCst), 3, "within the grace");
     let after = readers(&world, &cache, &backend, 10_000).await;
@@ -129,6 +132,7 @@ async fn readers_arriving_all_the_time_never_wait_and_load_once_per_expiry() {
     let backend = Arc::<Backend>::default();
     let cache = Cache::new(ReadThroughSettings::default());
     assert_eq!(readers(&world, &cache, &backend, 1).await.len(), 1);
+
     let mut waited = 0;
     let mut stale = 0;
     // A reader every 5 ms for 100 s: some ten lifetimes.
@@ -152,6 +156,7 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
     readers(&world, &cache, &backend, 1).await;
     backend.fails.store(1, SeqCst);
     world.sleep(Duration::from_secs(30)).await;
+
     let answers = readers(&world, &cache, &backend, 1_000).await;
     for (answer, _) in answers {
         let served = answer.unwrap();
@@ -161,12 +166,14 @@ async fn when_the_backend_is_down_the_last_good_answer_serves() {
         );
     }
     assert_eq!(backend.calls.load(SeqCst), 2);
+
     // While the error is cached no reader calls the backend; then one does.
     readers(&world, &cache, &backend, 1_000).await;
     assert_eq!(backend.calls.load(SeqCst), 2);
     world.sleep(Duration::from_millis(101)).await;
     readers(&world, &cache, &backend, 1_000).await;
     assert_eq!(backend.calls.load(SeqCst), 3);
+
     // After the stale-on-error period the readers get the error.
     world.sleep(Duration::from_secs(60)).await;
     let answers = readers(&world, &cache, &backend, 100).await;
@@ -204,6 +211,7 @@ async fn a_removal_invalidates_the_load_in_flight() {
     let task = async move { drop(sender.send(early.get(&own, "key", load).await)) };
     drop(world.spawn("reader", Box::pin(task)));
     world.sleep(LOAD / 2).await;
+
     // A write that the load in flight has not seen.
     cache.remove(&"key");
     assert_eq!(reader.await.unwrap().unwrap().value, 1);

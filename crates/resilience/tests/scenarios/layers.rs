@@ -75,6 +75,7 @@ async fn equal_requests_are_one_call() {
         },
         Arc::clone(&calls),
     );
+
     let key = |request: &u32| (*request < 10).then_some(*request);
     let layer = SingleFlightLayer::new(
         Arc::clone(&world),
@@ -134,6 +135,7 @@ async fn faults_are_injected_and_expire() {
     assert_eq!(calls.load(SeqCst), 1, "what is aborted never leaves");
     start(Fault::Corrupt { every: 1 });
     assert_eq!(call(&mut service, 2).await, Ok(3));
+
     let begun = world.mono();
     start(Fault::Delay { least: Duration::from_secs(1), most: Duration::from_secs(1) });
     assert_eq!(call(&mut service, 2).await, Ok(2));
@@ -155,6 +157,7 @@ async fn round_robin_avoids_a_failing_endpoint() {
     let counts: Vec<Arc<AtomicU32>> = (0..3).map(|_| Arc::default()).collect();
     type Answer = BoxFuture<'static, Result<usize, Down>>;
     type Make = Arc<dyn Fn((), u32) -> Answer + Send + Sync>;
+
     let endpoint = |n: usize| {
         let make: Make =
             Arc::new(move |(), _| Box::pin(async move { if n == 1 { Err(Down) } else { Ok(n) } }));
@@ -165,6 +168,7 @@ async fn round_robin_avoids_a_failing_endpoint() {
     };
     let mut service = Balance::new(Arc::clone(&world), balancer.clone(), |(): &()| None, verdict);
     assert!(matches!(call(&mut service, ()).await, Err(Denied::Refused(_))));
+
     balancer.update((0..3).map(endpoint), world.mono());
     let mut failed = 0;
     for _ in 0..300 {
@@ -197,6 +201,7 @@ fn origin(
             .map(|tag| String::from_utf8_lossy(tag.as_bytes()).into_owned());
         let (status, control, etag) = answers(number, tag.is_some());
         seen.lock().expect("no thread panics").push(tag);
+
         let sleep = world.sleep(Duration::from_millis(100));
         let answer: BoxFuture<'static, Result<Response<String>, Down>> = Box::pin(async move {
             sleep.await;
@@ -246,6 +251,7 @@ where
         drop(world.spawn("call", Box::pin(task)));
         tasks.push(receiver);
     }
+
     let mut answers = Vec::new();
     for task in tasks {
         let response = task.await.expect("every task ends").expect("answered");
@@ -269,6 +275,7 @@ async fn the_cache_loads_once_revalidates_and_serves_stale_on_error() {
     let first = ask(&world, &service, 1_000, &[]).await;
     assert!(first.iter().all(|answer| *answer == (StatusCode::OK, "answer 1".to_owned(), 0)));
     assert_eq!(received.lock().unwrap().len(), 1, "one call for a thousand");
+
     world.sleep(Duration::from_secs(5)).await;
     assert_eq!(ask(&world, &service, 1, &[]).await[0].2, 5);
     let has_it = ask(&world, &service, 1, &[("if-none-match", "\"v1\"")]).await;

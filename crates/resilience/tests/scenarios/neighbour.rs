@@ -27,6 +27,7 @@ fn served(cells: &CellBulkhead) -> Vec<f64> {
         {
             drop(first.remove());
         }
+
         // The noisy tenant calls every millisecond, the others every 200 ms, staggered.
         let quiet = (1..TENANTS).filter(|tenant| ms % 200 == u64::from(*tenant) % 200);
         for tenant in std::iter::once(0).chain(quiet) {

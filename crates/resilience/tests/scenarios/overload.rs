@@ -130,6 +130,7 @@ impl Simulation {
                 Event::Ends { call } => self.ends(call),
                 Event::WaitExpires { call } => self.poll_waiter(call),
             }
+
             loop {
                 let woken = std::mem::take(&mut *self.woken.0.lock().expect(LOCK));
                 if woken.is_empty() {
@@ -162,6 +163,7 @@ impl Simulation {
         self.per_class[class.index()].offered += 1;
         let call = self.next;
         self.next += 1;
+
         let entry = self.bulkhead.enter(&permit_request, now);
         let known = Call { arrived: self.now, class, permit: None, waiter: None };
         match entry {
@@ -255,6 +257,7 @@ fn goodput_holds_at_ten_times_the_capacity() {
     assert!(goodput >= 0.90, "goodput {goodput:.3}");
     assert!(p99 <= 2.0 * unloaded, "p99 of the admitted {p99:.1} ms, unloaded {unloaded:.1} ms");
     assert!(payment >= 0.99, "critical-plus {payment:.4}");
+
     // Critical calls, a quarter of all, share the capacity that the payments leave.
     assert!((0.12..=0.22).contains(&page), "critical {page:.3}");
     assert!(crawl < 0.005, "sheddable {crawl:.5}");
@@ -329,6 +332,7 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
         .collect();
     let mut dice = Simulation::new(BulkheadSettings::default());
     dice.draws = seed << 50;
+
     let mut all = 0;
     let mut whole = 0;
     let mut now = 0_u64;
@@ -346,6 +350,7 @@ fn pages(one_cohort: bool, seed: u64) -> f64 {
             measured_pages.push(page);
         }
     }
+
     servers.iter_mut().for_each(|server| server.advance(now + 1_000 * MS, 0.0));
     for page in measured_pages {
         all += 1;

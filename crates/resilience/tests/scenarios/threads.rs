@@ -91,6 +91,7 @@ async fn waiters_that_stay_are_answered_when_others_leave() {
             waiting.push((n / 100, receiver));
         }
     }
+
     let all = async {
         for (key, receiver) in waiting {
             assert_eq!(receiver.await.unwrap(), Ok(key));

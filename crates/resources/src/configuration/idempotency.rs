@@ -58,6 +58,7 @@ impl Idempotency {
             };
             settings.paths = paths.iter().filter_map(glob).collect();
         }
+
         settings.is_required = fields.switch(report, "required").unwrap_or(settings.is_required);
         settings.lifetime = fields.duration(report, "lifetime", None).unwrap_or(settings.lifetime);
         if !LIFETIMES.contains(&settings.lifetime) {
@@ -65,6 +66,7 @@ impl Idempotency {
                 format!("{} must be between a second and a year", fields.path_of("lifetime"));
             report.error(codes::BAD_VALUE, fields.position_of("lifetime"), message);
         }
+
         if let Some(names) = fields.texts(report, "scopeHeaders") {
             settings.scope_headers =
                 names.iter().map(|name| name.trim().to_ascii_lowercase()).collect();

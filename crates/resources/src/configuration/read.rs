@@ -76,6 +76,7 @@ impl Configuration {
                 read_metrics(report, fields, &mut self.metrics);
             });
         }
+
         section(report, spec, "mtls", |report, fields| read_mtls(report, fields, &mut self.mtls));
         section(report, spec, "components", |report, fields| {
             set(&mut self.components_deny, fields.texts(report, "deny"));
@@ -168,6 +169,7 @@ fn read_api_rule(
         let issue = Issue::new(unknown, codes::BAD_VALUE, origin, message);
         report.push(issue.did_you_mean(nearest(&name, api_names.iter().copied())));
     }
+
     let version = read_api_version(report, &mut fields);
     let protocols = [("http", ApiProtocol::Http), ("grpc", ApiProtocol::Grpc)];
     let protocol = fields.choice(report, "protocol", &protocols);
@@ -204,6 +206,7 @@ fn read_secret_scopes(report: &mut Report, fields: &mut Fields<'_>) -> Option<Ve
             allowed: entry.texts(report, "allowedSecrets").unwrap_or_default(),
             denied: entry.texts(report, "deniedSecrets").unwrap_or_default(),
         };
+
         if !names.insert(scope.store_name.clone()) {
             // An error, because choosing either scope would lose the other's restriction.
             let message = format!("the store \"{}\" has two scopes", scope.store_name);
@@ -292,6 +295,7 @@ fn read_handlers(report: &mut Report, fields: &mut Fields<'_>) -> Option<Vec<Han
                 pair.finish(report);
             }
         });
+
         let origin = report.origin(handler.position());
         handler.finish(report);
         handlers.push(Handler { name, type_name, version, selector, origin });
@@ -306,6 +310,7 @@ fn read_mtls(report: &mut Report, fields: &mut Fields<'_>, mtls: &mut Mtls) {
     for name in ["sentryAddress", "controlPlaneTrustDomain", "tokenValidators"] {
         note_no_effect(report, fields, name, "control plane");
     }
+
     fields.string(report, "sentryAddress");
     fields.string(report, "controlPlaneTrustDomain");
     for mut validator in fields.objects(report, "tokenValidators").unwrap_or_default() {
@@ -321,6 +326,7 @@ fn read_workflow(report: &mut Report, fields: &mut Fields<'_>, workflow: &mut Wo
     let activities = fields.integer(report, "maxConcurrentActivityInvocations", 0..=COUNT_MAX);
     set(&mut workflow.turns_max, turns);
     set(&mut workflow.activities_max, activities);
+
     let all_turns = fields.integer(report, "globalMaxConcurrentWorkflowInvocations", 0..=COUNT_MAX);
     let all_activities =
         fields.integer(report, "globalMaxConcurrentActivityInvocations", 0..=COUNT_MAX);
@@ -341,6 +347,7 @@ fn read_workflow(report: &mut Report, fields: &mut Fields<'_>, workflow: &mut Wo
             named.extend(max.map(|max| (name, max)));
         }
     }
+
     if let Some(timeouts) = fields.objects(report, "activityTimeouts") {
         workflow.activity_timeouts.clear();
         for mut entry in timeouts {

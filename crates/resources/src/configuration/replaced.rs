@@ -41,6 +41,7 @@ pub(crate) fn losses(
     losses.of_components(earlier, merged);
     losses.of_idempotency(earlier, merged);
     losses.of_settings(earlier, merged);
+
     let issue = |Loss { list, entry, severity }| {
         let message =
             format!("spec.{list} replaces the list of an earlier Configuration, and drops {entry}");

@@ -73,6 +73,7 @@ pub(super) fn read_tracing(report: &mut Report, fields: &mut Fields<'_>, tracing
         let message = format!("{} must be between 0 and 1", fields.path_of("samplingRate"));
         report.error(codes::BAD_VALUE, fields.position_of("samplingRate"), message);
     }
+
     set(&mut tracing.sampling_rate, rate);
     set(&mut tracing.stdout, fields.switch(report, "stdout"));
     section(report, fields, "zipkin", |report, fields| {
@@ -149,6 +150,7 @@ pub(super) fn read_metrics(report: &mut Report, fields: &mut Fields<'_>, metrics
         set(&mut metrics.exclude_verbs, fields.switch(report, "excludeVerbs"));
     });
     set(&mut metrics.latency_buckets_ms, read_buckets(report, fields));
+
     let rules = fields.objects(report, "rules").unwrap_or_default();
     if !rules.is_empty() {
         let message =
@@ -157,6 +159,7 @@ pub(super) fn read_metrics(report: &mut Report, fields: &mut Fields<'_>, metrics
         let issue = Issue::new(Severity::Warning, codes::NO_EFFECT, origin, message);
         report.push(issue.remedy("Group paths with http.pathMatching."));
     }
+
     for mut rule in rules {
         rule.required(report, "name");
         for mut label in rule.objects(report, "labels").unwrap_or_default() {

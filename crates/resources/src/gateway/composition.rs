@@ -70,6 +70,7 @@ impl Composition {
             left.push(Part::read(report, &mut fields, name));
             fields.finish(report);
         }
+
         if !(1..=PARTS_MAX).contains(&left.len()) {
             wrong(report, spec, "parts", "has 1 to 16 parts");
             left.clear();
@@ -79,6 +80,7 @@ impl Composition {
         }) {
             parts.push(left.remove(at));
         }
+
         if let Some(Part { name, .. }) = left.first() {
             wrong(
                 report,
@@ -87,6 +89,7 @@ impl Composition {
                 &format!("has {name}, which needs a part that does not exist, or that needs it"),
             );
         }
+
         let result =
             spec.get("result").map(|node| read_template(report, spec, "result", node.to_json()));
         Self { path: spec.required(report, "path"), parts, result }
@@ -106,6 +109,7 @@ impl Part {
                 "is a path, in which a value is written as ${request.params.id}",
             );
         }
+
         let expressions = get.split_once("${").map_or("", |(_, rest)| rest);
         let used = expressions.match_indices("parts").filter_map(|(at, word)| {
             let is_variable = !expressions[..at].ends_with(|character: char| {
@@ -114,6 +118,7 @@ impl Part {
             if !is_variable {
                 return None;
             }
+
             let rest = &expressions[at + word.len()..];
             match rest.strip_prefix('.') {
                 Some(rest) => rest
@@ -122,12 +127,14 @@ impl Part {
                 None => rest.strip_prefix('[')?.split(['"', '\'']).nth(1),
             }
         });
+
         let after = fields
             .texts(report, "after")
             .into_iter()
             .flatten()
             .chain(used.map(str::to_owned))
             .collect();
+
         let is_optional = fields.switch(report, "optional").unwrap_or(false);
         Self {
             name: name.to_owned(),

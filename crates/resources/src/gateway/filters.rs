@@ -112,6 +112,7 @@ impl Filters {
             if seen.contains(&field) && !["extensionRef", "requestMirror"].contains(&field) {
                 wrong(report, filter, "type", "is that of an earlier filter: join the two");
             }
+
             seen.push(field);
             if section(report, filter, field, |report, settings| {
                 filters.add(report, settings, field, options)
@@ -211,6 +212,7 @@ impl Cors {
                     .split_once("://")
                     .is_some_and(|(_, host)| !host.is_empty() && !host.contains('/'))
         };
+
         if !origins.iter().all(is_origin) {
             wrong(
                 report,
@@ -219,6 +221,7 @@ impl Cors {
                 "takes * or origins such as https://shop.example.com, without a path",
             );
         }
+
         let allows_credentials = fields.switch(report, "allowCredentials").unwrap_or(false);
         Self {
             origins,
@@ -242,10 +245,12 @@ impl Mirror {
             }
             (fraction.integer(report, "numerator", 0..=denominator).unwrap_or(0), denominator)
         });
+
         let percent = fields.integer(report, "percent", 0..=PERCENT);
         if fraction.is_some() && percent.is_some() {
             wrong(report, fields, "percent", "cannot be used together with fraction");
         }
+
         let (numerator, denominator) = fraction.unwrap_or((percent.unwrap_or(PERCENT), PERCENT));
         match section(report, fields, "backendRef", Backend::read) {
             Some(backend) if !backend.is_composition && backend.filters == Filters::default() => {
@@ -290,6 +295,7 @@ impl Backend {
         {
             name.extend([".", namespace]);
         }
+
         if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
             wrong(report, fields, "name", "is the id of an app, or the name of an HTTPEndpoint");
         }

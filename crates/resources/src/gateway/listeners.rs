@@ -30,6 +30,7 @@ pub(super) fn read(
     for field in ["gatewayClassName", "infrastructure", "allowedListeners"] {
         spec.get(field);
     }
+
     let mut gateway = GatewayOptions::default();
     let addresses = addresses(report, spec, &mut gateway.notices);
     let has_proxy_protocol = has_proxy_protocol(report, spec, notes.0);
@@ -47,6 +48,7 @@ pub(super) fn read(
             while entry.take_unread(|_| true).is_some() {}
             return None;
         }
+
         let mut listener = Listener {
             name: entry.required(report, "name"),
             addresses: addresses.clone(),
@@ -57,6 +59,7 @@ pub(super) fn read(
                 .unwrap_or_default(),
             certificates: Vec::new(),
         };
+
         let kinds = section(report, entry, "allowedRoutes", |report, allowed| {
             route_kinds(report, allowed, &mut gateway.notices)
         });
@@ -68,6 +71,7 @@ pub(super) fn read(
         section(report, entry, "tls", |report, settings| {
             tls(report, settings, &mut listener, &mut options)
         });
+
         let has_certificate = !listener.certificates.is_empty() || options.acme.is_some();
         if one_of(report, entry, "protocol", &["HTTP", "HTTPS"]) == Some("HTTPS") {
             if !has_certificate {
@@ -87,6 +91,7 @@ pub(super) fn read(
         gateway.listeners.push(options);
         Some(listener)
     });
+
     let listeners: Vec<_> = listeners.into_iter().flatten().collect();
     if listeners.is_empty() {
         wrong(
@@ -191,6 +196,7 @@ fn acme(report: &mut Report, options: &mut Fields<'_>) -> Option<Acme> {
     for name in CLOUD_CERTIFICATES {
         options.get(name);
     }
+
     let directory = match options.text(report, ACME)? {
         "letsencrypt" => LETS_ENCRYPT,
         "letsencrypt-staging" => LETS_ENCRYPT_STAGING,
@@ -204,6 +210,7 @@ fn acme(report: &mut Report, options: &mut Fields<'_>) -> Option<Acme> {
             "is letsencrypt, letsencrypt-staging, or the https URL of a directory",
         );
     }
+
     Some(Acme {
         directory: directory.to_owned(),
         email: options.string(report, "outrigger.dev/acme-email"),
@@ -261,6 +268,7 @@ impl Frontend {
             })
             .flatten()
         };
+
         let mut frontend = Self { default: below(report, fields, "default"), ..Self::default() };
         each(report, fields, "perPort", |report, entry| {
             if !entry.has("tls") {

@@ -131,6 +131,7 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
     if let Some(kind) = kinds.iter().find(|kind| kind.eq_ignore_ascii_case(written_kind)) {
         return Some(kind);
     }
+
     let group = version.split('/').next().unwrap_or_default();
     let kind = match STANDARD_KINDS.into_iter().find(|kind| is_slip(written_kind, kind)) {
         Some(kind) if is_slip(group, GROUP) => kind,
@@ -138,6 +139,7 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
         _ if is_guarded_route(root) => nearest(written_kind, STANDARD_KINDS).unwrap_or("HTTPRoute"),
         _ => return None,
     };
+
     let key = if kind == written_kind { "apiVersion" } else { "kind" };
     let message = format!(
         "there is no kind \"{written_kind}\" in \"{version}\", so this {kind} would be skipped"
@@ -160,6 +162,7 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     report.strict = Some(codes::BAD_ROUTE);
     let mut head = Head::read(report, fields, true);
     head.require_name(report, fields);
+
     let notes = &mut options::Notes::among(&mut head.annotations);
     let spec = section(report, fields, "spec", |report, spec| match kind {
         "Gateway" => Spec::Gateway(listeners::read(report, spec, notes)),
@@ -173,6 +176,7 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     }
     top.finish(report);
     head.mentions = Mentions(std::mem::take(&mut report.mentions));
+
     let spec = match spec {
         Some(spec) if report.errors() == 0 => Ok(spec),
         _ => Err(own_report.into_issues()),

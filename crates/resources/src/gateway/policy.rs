@@ -85,6 +85,7 @@ impl RoutePolicy {
             if audiences.is_empty() || audiences.iter().any(|audience| audience.trim().is_empty()) {
                 jwt.missing(report, "audience");
             }
+
             let mut audiences = audiences.into_iter();
             let audience = audiences.next().unwrap_or_default();
             options.more_audiences = audiences.collect();
@@ -97,6 +98,7 @@ impl RoutePolicy {
                 require_expiry: jwt.switch(report, "requireExpiry").unwrap_or_default(),
             }
         });
+
         let api_key = section(report, spec, "apiKey", |report, api_key| {
             api_key.text(report, "header").unwrap_or("x-api-key").to_owned()
         });
@@ -114,6 +116,7 @@ impl RoutePolicy {
                     "and period are needed, as in {calls: 100, period: 1m}",
                 );
             }
+
             options.is_limit_shared = limit.switch(report, "shared").unwrap_or(false);
             RateLimit {
                 calls: calls.unwrap_or(1),
@@ -121,6 +124,7 @@ impl RoutePolicy {
                 is_by_subject,
             }
         });
+
         let openapi = section(report, spec, "openapi", |report, openapi| {
             (
                 File::read(report, openapi, "file"),

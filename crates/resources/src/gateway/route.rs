@@ -125,6 +125,7 @@ impl Route {
                 port: parent.integer(report, "port", 1..=u16::MAX),
             }
         });
+
         let hostnames = spec.texts(report, "hostnames").unwrap_or_default();
         let hostnames =
             hostnames.iter().map(|text| hostname(report, spec, "hostnames", text)).collect();
@@ -154,6 +155,7 @@ impl Rule {
         if matches.is_empty() {
             matches.push(Match { path: "/".to_owned(), ..Match::default() });
         }
+
         let filters = Filters::read(report, rule, Some(options));
         let backends = each(report, rule, "backendRefs", Backend::read);
         if filters.policy.is_some()
@@ -164,6 +166,7 @@ impl Rule {
             let why = "has a policy in a rule without matches and backends: remove the dash before filters";
             wrong(report, rule, "filters", why);
         }
+
         if rule.get("retry").is_some() {
             wrong(
                 report,
@@ -172,6 +175,7 @@ impl Rule {
                 "is not supported: give the backend a retry policy in a Resiliency resource",
             );
         }
+
         let new_paths =
             filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path);
         if new_paths.into_iter().any(|path| path.replaces_prefix)
@@ -184,6 +188,7 @@ impl Rule {
                 "must all be of the type PathPrefix, since a filter replaces the prefix",
             );
         }
+
         if filters.redirect.is_some()
             && (!backends.is_empty() || filters.path.is_some() || filters.hostname.is_some())
         {
@@ -194,6 +199,7 @@ impl Rule {
                 "has a redirect, so the rule can have no backend and no rewrite",
             );
         }
+
         let timeouts = section(report, rule, "timeouts", |report, timeouts| {
             (
                 timeouts.duration(report, "request", None),
@@ -237,6 +243,7 @@ impl Match {
             }
             (kind, path.to_owned())
         });
+
         let (kind, path) = path.unwrap_or((PathMatch::Prefix, "/".to_owned()));
         let headers = values(report, fields, "headers");
         let query = values(report, fields, "queryParams");

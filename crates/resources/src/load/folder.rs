@@ -54,6 +54,7 @@ fn list(path: &Path) -> io::Result<Vec<ListedFile>> {
             is_misnamed: false,
         }]);
     }
+
     let mut contents = paths_in(path)?;
     if let Ok(version) = fs::read_link(path.join(MOUNTED_VERSION)) {
         contents.retain(|file| {
@@ -61,6 +62,7 @@ fn list(path: &Path) -> io::Result<Vec<ListedFile>> {
         });
         contents.extend(paths_in(&path.join(version))?);
     }
+
     let mut files = Vec::new();
     for content in contents {
         // Windows hides the `.txt` that its editor adds.
@@ -69,6 +71,7 @@ fn list(path: &Path) -> io::Result<Vec<ListedFile>> {
         let is_misnamed = has_txt || has_extension(&content, &MISTYPED_EXTENSIONS);
         let is_wanted = (is_misnamed || has_extension(&content, &EXTENSIONS))
             && !is_left_by_a_program(&content);
+
         // A broken link stays in the list, so that reading it fails: nobody knows what it would have protected.
         if is_wanted && fs::metadata(&content).map_or(true, |metadata| metadata.is_file()) {
             files.push(ListedFile {
@@ -78,6 +81,7 @@ fn list(path: &Path) -> io::Result<Vec<ListedFile>> {
             });
         }
     }
+
     files
         .sort_by_cached_key(|file| (!file.is_misnamed, file.path.file_name().map(OsStr::to_owned)));
     Ok(files)

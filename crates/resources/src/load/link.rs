@@ -30,6 +30,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             ));
         }
     }
+
     let mut seen = BTreeMap::<String, usize>::new();
     let mut triggers = BTreeMap::<String, Vec<Head>>::new();
     resources.retain_mut(|Resource { origin, body }| {
@@ -45,6 +46,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             issues.push(Issue::error(codes::DUPLICATE_NAME, origin.clone(), message));
             return false;
         }
+
         // Consumer groups and the ids of instances are made of these names.
         let names = workflow.triggers.iter().map(|(name, _)| match &**name {
             "" => head.name.clone(),
@@ -59,6 +61,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             return false;
         }
         names.for_each(|name| triggers.entry(name).or_default().push(head.clone()));
+
         let Some(saga) = &mut workflow.saga else { return true };
         let mut linker = Linker {
             documents: &documents,
@@ -66,6 +69,7 @@ pub(crate) fn link(resources: &mut Vec<Resource>, issues: &mut Vec<Issue>) {
             callers: vec![head.name.clone()],
             count: 0,
         };
+
         let of_shape = |why: ShapeError| {
             Issue::error(codes::BAD_SAGA, origin.clone(), format!("the saga {} {why}", head.name))
         };
@@ -105,6 +109,7 @@ impl Linker<'_> {
             if self.count > STEPS_MAX || self.callers.len() > DEPTH_MAX {
                 return Err(LinkError::TooLarge);
             }
+
             match &mut step.kind {
                 StepKind::Parallel(steps) | StepKind::Sequence(steps) => self.steps(steps)?,
                 StepKind::Saga { name, definition, origin: Some(origin), .. } => {
@@ -117,6 +122,7 @@ impl Linker<'_> {
                             Issue::error(codes::SAGA_CYCLE, origin.clone(), message).into(),
                         ));
                     }
+
                     let namesakes = self.documents.get(name).into_iter().flatten();
                     let mut reachable = namesakes.filter(|(head, ..)| (self.is_near)(head));
                     let Some(inner) = reachable.find_map(|(_, saga, _)| saga.as_ref()) else {

@@ -47,6 +47,7 @@ fn entries<'a>(resiliency: &'a Resiliency) -> Vec<(String, Content<'a>, &'a Orig
         let subject = format!("the {} {name}", kind.display_name());
         all.push((subject, Content::Policy(&policy.settings), &policy.origin));
     }
+
     let mut add_target = |subject: String, parts: &[&'a PolicyNames]| {
         let origin = parts.iter().find_map(|part| part.origin.as_ref());
         let content = Content::Target(parts.iter().map(|part| &part.names).collect());
@@ -62,6 +63,7 @@ fn entries<'a>(resiliency: &'a Resiliency) -> Vec<(String, Content<'a>, &'a Orig
             add_target(format!("the inbound entry of the app {id}"), &[inbound]);
         }
     }
+
     for (name, actor) in &targets.actors {
         add_target(format!("the entry for the actor {name}"), &[&actor.policies]);
     }

@@ -76,6 +76,7 @@ fn check_actor_stores(resources: &[Resource], issues: &mut Vec<Issue>) {
         }
         _ => false,
     };
+
     let mut stores = ByScope::default();
     for store in resources.iter().filter(is_store) {
         let Some(earlier) = stores.add(store) else { continue };
@@ -131,6 +132,7 @@ fn check_policies(resources: &[Resource], issues: &mut Vec<Issue>) {
     for (kind, name) in resiliencies().flat_map(|resiliency| resiliency.policies.keys()) {
         defined.entry(*kind).or_default().insert(name);
     }
+
     defined.entry(PolicyKind::Retry).or_default().extend(BUILT_IN_POLICIES);
     for (target, names, severity) in resiliencies().flat_map(targets) {
         let Some(origin) = &names.origin else { continue };
@@ -161,6 +163,7 @@ fn targets(resiliency: &Resiliency) -> Vec<(String, &PolicyNames, Severity)> {
             app.inbound.iter().map(|names| (format!("the app {id}"), names, Severity::Error)),
         );
     }
+
     for (kind, actor) in &targets.actors {
         all.push((format!("the actor {kind}"), &actor.policies, Severity::Warning));
     }

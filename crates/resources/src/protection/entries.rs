@@ -19,6 +19,7 @@ pub(super) fn check(report: &mut Report, root: &Node) {
     let Some(spec) = root.get("spec") else { return };
     let type_name = spec.get("type").and_then(Node::text).unwrap_or_default().to_ascii_lowercase();
     report.protections.entries = declared::entries_of(&type_name).collect();
+
     let mut seen = BTreeMap::<&str, &Node>::new();
     for item in spec.get("metadata").map_or(&[][..], Node::items) {
         let Some(name) = item.get("name").and_then(Node::text) else { continue };
@@ -32,6 +33,7 @@ pub(super) fn check(report: &mut Report, root: &Node) {
             }
             continue;
         };
+
         if seen.insert(setting.path, item).is_some_and(|first| !first.has_same_content(item)) {
             let message = format!("{name} is given twice, so the first would be lost");
             let issue = Issue::error(codes::DUPLICATE_ENTRY, report.origin(item.position), message);
@@ -51,6 +53,7 @@ fn mistaken(type_name: &str, name: &str) -> Option<String> {
     if let Some(setting) = declared::entries_of(type_name).find(is_meant) {
         return Some(format!("Did you mean {}?", setting.path));
     }
+
     // Bindings and middleware have entries of this name for OAuth.
     if name == "scopes"
         && is_known_type
@@ -69,11 +72,13 @@ fn check_entry(report: &mut Report, setting: &'static Setting, item: &Node) {
     for mapping in std::iter::once(item).chain(item.get("secretKeyRef")) {
         report.protections.places.insert(mapping.position, place.clone());
     }
+
     let secret = item.get("secretKeyRef").and_then(|reference| reference.get("name"));
     // A reference is checked when it is resolved.
     if [secret, item.get("envRef")].into_iter().flatten().any(|name| !name.is_empty()) {
         return;
     }
+
     match item.get("value") {
         Some(node) if refuse_altered(report, setting, node) => {}
         Some(node) if !node.is_empty() => check_value(report, setting, node),
@@ -100,6 +105,7 @@ fn check_value(report: &mut Report, setting: &'static Setting, node: &Node) {
     } else if !is_scalar_wanted && lists::pieces(&text).is_empty() {
         return report.push(setting.refusal(origin, format!("{name} lists nothing")));
     }
+
     match setting.form {
         Form::List(item) => {
             accept(report, setting, node, None, lists::split(&text, item, setting.denies));

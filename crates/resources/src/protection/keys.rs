@@ -125,12 +125,14 @@ pub(crate) fn refusal(report: &Report, unknown: &UnknownKey<'_>) -> Option<Issue
     if protections.settings.iter().any(|setting| Some(setting.path) == intended) {
         return Some(issue.did_you_mean(near));
     }
+
     let misplaced = protections.misplaced(parent, entry);
     // A typo of a harmless key of this very mapping is the likelier reading, unless the key is spelt exactly as the protection.
     if let Some(setting) = misplaced.filter(|setting| near.is_none() || setting.key() == entry.key)
     {
         return Some(issue.remedy(setting.right_place()));
     }
+
     if let Some(setting) =
         protections.entries.iter().find(|setting| setting.is_meant_by(&entry.key))
     {
@@ -138,12 +140,14 @@ pub(crate) fn refusal(report: &Report, unknown: &UnknownKey<'_>) -> Option<Issue
             issue.remedy(format!("Write it as an item of spec.metadata: - name: {}", setting.path)),
         );
     }
+
     if let Some(setting) = held_by(&entry.node, &protections.settings) {
         return Some(issue.remedy(setting.right_place()).did_you_mean(near));
     }
     if let Some(setting) = held_by(&entry.node, &protections.entries) {
         return Some(issue.remedy(format!("{} belongs in the list spec.metadata.", setting.path)));
     }
+
     let mut of_configuration = declared::fields_of("Configuration");
     if of_configuration.any(|setting| setting.parent() == "spec" && setting.resembles(entry)) {
         return Some(

@@ -22,6 +22,7 @@ impl<'a> Walk<'a> {
         for item in node.items() {
             self.descend(item, &Place { path: format!("{}[]", place.path), ..*place });
         }
+
         let Value::Map(entries) = &node.value else { return };
         self.report.protections.places.insert(node.position, place.clone());
         self.ancestors.push(node);
@@ -36,6 +37,7 @@ impl<'a> Walk<'a> {
                 }
                 continue;
             };
+
             let setting = protections.settings.iter().copied().find(|setting| setting.path == path);
             if let Some(setting) = setting {
                 self.check(setting, entry, node);
@@ -53,6 +55,7 @@ impl<'a> Walk<'a> {
         if refuse_altered(self.report, setting, node) {
             return;
         }
+
         if node.is_empty() {
             let is_list = matches!(setting.form, Form::List(_) | Form::Sections);
             let is_harmless =
@@ -63,6 +66,7 @@ impl<'a> Walk<'a> {
             }
             return;
         }
+
         // The names of secrets are looked up in the store of their scope.
         let within = parent.get("storeName").and_then(Node::text);
         match setting.form {

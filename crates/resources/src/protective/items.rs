@@ -78,6 +78,7 @@ impl Item {
         if ["${", "$(", "{{"].iter().any(|start| text.contains(start)) {
             return Err(NeverMatches::Template);
         }
+
         let is_curly_quote = |c| matches!(c, '\u{2018}'..='\u{201f}');
         forbid(text, |c| c.is_control() || is_curly_quote(c) || hidden_character(c).is_some())?;
         match self {
@@ -121,6 +122,7 @@ fn path(text: &str, not_special: &str) -> Result<(), NeverMatches> {
     if text.split('/').any(|segment| segment.starts_with([':', '{', '<'])) {
         return Err(NeverMatches::Parameter);
     }
+
     let is_dots = |segment: &str| matches!(segment, "." | ".." | "..." | ".*" | ".+");
     if text.contains("//") || text.contains("v1.0/invoke/") || text.split('/').any(is_dots) {
         return Err(NeverMatches::NotAPath);
@@ -163,6 +165,7 @@ fn component_type(text: &str) -> Result<(), NeverMatches> {
     if type_catalog::find(name).is_some() {
         return Ok(());
     }
+
     // Any other name within a block may be the type of a pluggable component.
     let near = type_catalog::ALL
         .iter()

@@ -31,6 +31,7 @@ pub(crate) fn split(text: &str, item: Item, denies: bool) -> Result<Vec<String>,
         if denies && piece.contains('*') {
             return Err(BadItem { text: piece, why: NeverMatches::Wildcard });
         }
+
         let words: Vec<&str> =
             piece.split([' ', '\t', '|']).filter(|word| !matches!(*word, "" | "-")).collect();
         let is_one = words.len() < 2 || item.may_have_blanks();

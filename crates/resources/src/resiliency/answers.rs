@@ -231,10 +231,12 @@ impl SettingsTable for FallbackPolicy {
             );
             report.warn(codes::NO_EFFECT, section.position(key), message);
         }
+
         self.max_body = self.max_body.min(self.max_bytes);
         for method in &mut self.grpc_safe {
             *method = method.trim_start_matches('/').to_owned();
         }
+
         let Some(answer) = &mut self.grpc_answer else { return };
         if answer.status.is_some() && section.has("gRPCAnswer.data") {
             let why = "cannot be combined with status: a failed gRPC call has no response message";
@@ -244,6 +246,7 @@ impl SettingsTable for FallbackPolicy {
             let why = "needs a status: it is the message of an error; a response goes into data";
             section.refuse(report, "gRPCAnswer.message", why);
         }
+
         match spellings::base64(answer.data.trim()) {
             Some(message) => answer.message = message,
             None => {
@@ -365,6 +368,7 @@ impl SettingsTable for FaultPolicy {
         }
         section.some_of(report, &["delay", "abort", "drop", "corrupt", "bandwidth"]);
         section.one_of(report, &["abort.httpStatus", "abort.grpcStatus", "abort.reset"]);
+
         let delay = self.delay.map(|(share, (least, most))| {
             let most = most.unwrap_or(least);
             section.ordered(report, ("delay.min", least), ("delay.max", most));

@@ -127,6 +127,7 @@ impl RetryPolicy {
         if !self.exponential {
             return Backoff::Constant { delay: self.duration };
         }
+
         let max = self.max_interval;
         let first = |default_ms| {
             self.initial_interval.unwrap_or(Duration::from_millis(default_ms)).min(max)
@@ -187,6 +188,7 @@ impl SettingsTable for RetryPolicy {
             false => (&["jitter", "initialInterval", "maxInterval"], "the policy is constant"),
         };
         unused.iter().for_each(|key| section.no_effect(report, key, why));
+
         // An empty list counts as absent.
         self.retry.matching.http.take_if(|codes| codes.is_empty());
         self.retry.matching.grpc.take_if(|codes| codes.is_empty());
@@ -276,6 +278,7 @@ impl SettingsTable for BreakerPolicy {
             self.settings.timeout = BreakerSettings::default().timeout;
         }
         self.origin = self.trip.is_some().then(|| report.origin(section.position("trip")));
+
         let Some(rates) = &mut self.rates else { return };
         let time = self.window_time.map(Window::Time);
         rates.window = self.window_calls.map(Window::Calls).or(time).unwrap_or(rates.window);

@@ -127,6 +127,7 @@ impl PolicySettings {
                 }
             }
         }
+
         let fields = Fields::open(report, node, path)?;
         Some(match kind {
             PolicyKind::Timeout => Self::Timeout(read(report, fields)),

@@ -78,6 +78,7 @@ impl SettingsTable for BulkheadPolicy {
         }
         *min = (*min).min(*max);
         *initial = (*initial).clamp(*min, *max);
+
         let fixed = self.max_concurrent;
         self.settings.seats =
             fixed.map_or(Concurrency::Adaptive(self.adaptive), Concurrency::Fixed);
@@ -85,6 +86,7 @@ impl SettingsTable for BulkheadPolicy {
         let count = shards.cells;
         let per_key = shards.hand;
         section.ordered(report, ("shards.perKey", per_key), ("shards.count", count as usize));
+
         let Some(total) = fixed else {
             if !section.has("maxConcurrent") {
                 let why = "needs maxConcurrent: only a fixed limit can be divided into shards";
@@ -92,6 +94,7 @@ impl SettingsTable for BulkheadPolicy {
             }
             return;
         };
+
         if total < count {
             let why = format!("is {total}, which is less than one for each of the {count} shards");
             section.refuse(report, "maxConcurrent", &why);
@@ -187,6 +190,7 @@ impl SettingsTable for RateLimitPolicy {
         if !self.shared {
             return;
         }
+
         if self.by.is_some() {
             section.exclusive(report, "by", "shared", "a shared limit is one limit for all calls");
         }
@@ -198,6 +202,7 @@ impl SettingsTable for RateLimitPolicy {
                 "a shared limit always uses a token bucket",
             );
         }
+
         // Shares are counted in thousandths of a call a second, so a lower rate could not be divided.
         if section.has("calls") && self.period > Duration::from_secs(self.calls.into()) {
             section.refuse(report, "shared", "needs a limit of at least one call a second");
@@ -295,11 +300,13 @@ impl SettingsTable for LoadBalancerPolicy {
         if let Some(header) = &mut self.sticky_header {
             header.make_ascii_lowercase();
         }
+
         if let Strategy::Sticky { load_factor } = &mut self.settings.strategy {
             *load_factor = self.load_factor;
             section.some_of(report, &["stickyBy"]);
             return;
         }
+
         for key in ["stickyBy", "loadFactor"] {
             section.no_effect(report, key, "the strategy is not sticky");
         }

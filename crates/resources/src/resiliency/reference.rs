@@ -70,6 +70,7 @@ pub fn resiliency_schema() -> Value {
         }
         target
     };
+
     let scopes = SCOPES.map(|(word, _)| word);
     let all: Vec<PolicyKind> = PolicyKind::all().collect();
     let mut defs = json!({
@@ -94,9 +95,11 @@ pub fn resiliency_schema() -> Value {
     for kind in PolicyKind::all() {
         defs[kind.key()] = policy_schema(kind);
     }
+
     // A bare duration is the timeout of an attempt.
     let timeout = defs["timeout"].take();
     defs["timeout"] = json!({"anyOf": [{"$ref": "#/$defs/duration"}, timeout]});
+
     let targets =
         [("apps", "appTarget"), ("actors", "actorTarget"), ("components", "componentTarget")];
     json!({

@@ -273,6 +273,7 @@ pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) ->
                 (fields, name)
             }
         };
+
         let errors = report.errors();
         if fields.get(name).is_some() {
             let slot = (row.slot)(&mut settings);
@@ -286,10 +287,12 @@ pub(super) fn read<T: SettingsTable>(report: &mut Report, fields: Fields<'_>) ->
                 continue;
             }
         }
+
         if row.default == REQUIRED && report.errors() == errors {
             fields.missing(report, name);
         }
     }
+
     settings.complete(report, &section);
     section.inner.into_iter().for_each(|(_, fields)| fields.finish(report));
     section.fields.finish(report);
@@ -487,6 +490,7 @@ pub(super) fn read_by(
         let is_caller = fields.choice(report, name, &[("caller", true), ("route", false)])?;
         return Some(KeyBy { caller: is_caller, route: !is_caller, header: None });
     }
+
     let mut by = fields.object(report, name)?;
     let errors = report.errors();
     let header = by.string(report, "header");

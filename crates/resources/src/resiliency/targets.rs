@@ -135,6 +135,7 @@ impl Targets {
                 }
             }),
         };
+
         for (name, position) in fields.key_positions("apps") {
             let has_limits = targets.apps.get(name).is_some_and(|app| app.inbound.is_some());
             report.mention(Noun::Callee, name, "targets.apps", position).denies = has_limits;

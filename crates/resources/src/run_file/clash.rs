@@ -30,6 +30,7 @@ pub(super) fn check(report: &mut Report, apps: &[App]) {
                 taken.insert((host, port), (app, name));
                 continue;
             };
+
             let id = &app.app_id;
             let their_id = &other.app_id;
             let message =

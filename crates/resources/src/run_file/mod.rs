@@ -118,6 +118,7 @@ pub fn parse(
             report.push(issue.remedy("Remove the `---`: a run file is one document."));
         }
     }
+
     let run_file = match trees.first() {
         Some(tree) => read::run_file(&mut report, &tree.root, &Paths::new(file, exists, home)),
         None => {

@@ -90,6 +90,7 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
         report.error(codes::RUN_FILE_VERSION, fields.position_of("version"), message);
     }
     fields.text(report, "name");
+
     let common = fields.object(report, "common").map(|mut common| {
         let shared = read_shared(report, &mut common, paths, &paths.base);
         finish(report, common);
@@ -102,9 +103,11 @@ pub(super) fn run_file(report: &mut Report, root: &Node, paths: &Paths<'_>) -> O
         let issue = Issue::error(codes::NO_APPS, origin, "the run file has no apps");
         report.push(fields.suggest_misspelt_key(issue, "apps"));
     }
+
     let apps: Vec<App> =
         entries.into_iter().map(|entry| read_app(report, entry, paths, &common)).collect();
     clash::check(report, &apps);
+
     // An app without a command but with a port is started elsewhere.
     let is_runnable = |app: &App| !app.command.is_empty() || app.settings.contains_key("app.port");
     if report.errors() == 0 && !apps.iter().any(is_runnable) {
@@ -131,10 +134,12 @@ fn read_app(
     if !dir.is_empty() {
         check_exists(report, fields.position_of("appDirPath"), paths, &app_dir);
     }
+
     let folder = app_dir.file_name().map(|name| name.to_string_lossy().into_owned());
     let app_id = fields.string(report, "appID").or(folder).unwrap_or_default();
     let of_app = read_shared(report, &mut fields, paths, &app_dir);
     let mut settings = common.settings.clone();
+
     // The app's own `.dapr` folder overrides `common`.
     for (key, name) in [("resources.paths", "resources"), ("config.paths", "config.yaml")] {
         let beside = app_dir.join(".dapr").join(name);
@@ -146,6 +151,7 @@ fn read_app(
     settings.extend(read_settings(report, &mut fields, &APP_ONLY));
     let weight = fields.integer(report, "appWeight", 0..=1_000_u32);
     settings.extend(weight.map(|weight| ("app.weight", vec![weight.to_string()])));
+
     let socket = fields.text(report, "unixDomainSocket");
     let socket = socket.map(|path| paths.resolve(&app_dir, path).display().to_string());
     settings.extend(socket.map(|folder| ("unix-domain-socket", vec![folder])));
@@ -156,6 +162,7 @@ fn read_app(
     settings.insert("app.id", vec![app_id.clone()]);
     let mut env = common.env.clone();
     env.extend(of_app.env);
+
     let command = read_command(report, &mut fields);
     let app = App {
         app_id,
@@ -200,6 +207,7 @@ fn read_command(report: &mut Report, fields: &mut Fields<'_>) -> Vec<String> {
         let issue = Issue::error(codes::WRONG_TYPE, report.origin(position), message);
         report.push(issue.remedy("Write [\"python3\", \"app.py\"] instead of \"python3 app.py\"."));
     }
+
     let command = fields.texts(report, "command").unwrap_or_default();
     let misspelt = |key: &str| spellings::nearest(key, ["command"]).is_some();
     if command.is_empty()
@@ -235,12 +243,14 @@ fn read_shared(
             settings.entry(key).or_default().push(path.display().to_string());
         }
     }
+
     let addresses = fields.text(report, "apiListenAddresses").unwrap_or_default().split(',');
     let addresses = addresses.map(|address| address.trim().to_owned());
     let addresses: Vec<String> = addresses.filter(|address| !address.is_empty()).collect();
     if !addresses.is_empty() {
         settings.insert("listen-addresses", addresses);
     }
+
     for (name, older, unit, key) in [
         ("maxBodySize", "daprHTTPMaxRequestSize", 1 << 20, "limits.body-size"),
         ("readBufferSize", "daprHTTPReadBufferSize", 1 << 10, "limits.header-size"),
@@ -248,6 +258,7 @@ fn read_shared(
         let size = size(report, fields, name, older, unit);
         settings.extend(size.map(|bytes| (key, vec![bytes.to_string()])));
     }
+
     // Validated and ignored: the runtime's log goes where its settings say.
     fields.choice(report, "daprdLogDestination", &DESTINATIONS);
     SharedSettings {

@@ -149,6 +149,7 @@ impl Reader<'_> {
             rate: self.rate(&mut fields),
             priority: self.template(&mut fields, "priority", AT_START),
         };
+
         if matches!(&flow.key, Some(Template::Literal(_))) {
             let path = fields.path_of("key");
             let message = format!(
@@ -156,6 +157,7 @@ impl Reader<'_> {
             );
             self.report.error(codes::BAD_VALUE, fields.position_of("key"), message);
         }
+
         if matches!(&flow.priority, Some(Template::Literal(value)) if !value.is_i64()) {
             let path = fields.path_of("priority");
             let message =

@@ -48,6 +48,7 @@ impl WorkflowResource {
             fields.missing(report, "spec");
             return None;
         };
+
         let mut reader = Reader { report, names: Vec::new(), visible: Vec::new(), undone: None };
         let saga = is_saga.then(|| reader.definition(&mut spec));
         let mut options = reader.options(&mut spec, is_saga);
@@ -61,6 +62,7 @@ impl WorkflowResource {
             options.schedules.extend(policy.map(|policy| (name.clone(), policy)));
             triggers.push((name, trigger));
         }
+
         options.note_in(&mut head);
         if !triggers.is_empty() && head.scopes.is_empty() {
             let message = "without scopes, each app would start an instance for each event or time";
@@ -72,6 +74,7 @@ impl WorkflowResource {
             report
                 .push(issue.remedy("Add `scopes: [APP]` beside spec, with the app that runs it."));
         }
+
         let announce = spec.object(report, "announce").map(|mut fields| {
             let topic = TopicName::read(report, &mut fields);
             fields.finish(report);
@@ -124,6 +127,7 @@ impl Reader<'_> {
                 dead_letter_topic: fields.string(self.report, "deadLetterTopic"),
             }
         };
+
         // Its position must not identify it, since that changes when the list is edited.
         let source = |trigger: &Trigger| match trigger {
             Trigger::Topic { topic, .. } => Some(topic.clone()),

@@ -59,6 +59,7 @@ impl Reader<'_> {
             // YAML takes `!done` for a tag.
             _ => "",
         };
+
         let text = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);
         let origin = self.report.origin(fields.position_of(name));
         let read = self.expression(text, variables, &origin).map_err(|why| {
@@ -100,6 +101,7 @@ impl Reader<'_> {
                 return Template::Map(members.collect());
             }
         };
+
         let text = &scalar.text;
         let origin = self.report.origin(node.position);
         let is_selection = |names: Vec<String>| names.len() > 1 && variables.contains(&&*names[0]);
@@ -118,6 +120,7 @@ impl Reader<'_> {
             }
             other => Ok(Template::Literal(other)),
         };
+
         read.unwrap_or_else(|why| {
             self.report.push(Issue::error(codes::BAD_EXPRESSION, origin, format!("{path}: {why}")));
             Template::Literal(serde_json::Value::Null)
@@ -144,6 +147,7 @@ impl Reader<'_> {
                 .find(|opening| is_variable && after.starts_with(opening));
             rewritten += "steps";
             rest = after;
+
             let Some(opening) = opening else { continue };
             let named = &after[opening.len()..];
             let (name, after) = named.split_at(named.find(|c| !is_name(c)).unwrap_or(named.len()));
@@ -154,6 +158,7 @@ impl Reader<'_> {
                     nearest: near.map(str::to_owned),
                 });
             }
+
             if self.undone.as_deref() == Some(name) && !text.contains("null") {
                 let message = format!(
                     "steps.{name} is null if the outcome of that step is unknown, and its compensation then waits for an operator"

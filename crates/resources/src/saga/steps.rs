@@ -43,6 +43,7 @@ impl Reader<'_> {
         if items.is_empty() && errors == self.report.errors() {
             fields.missing(self.report, name);
         }
+
         let before = self.visible.len();
         let mut hidden = Vec::new();
         let mut steps = Vec::new();
@@ -83,6 +84,7 @@ impl Reader<'_> {
             }
             _ => self.action(&mut fields, timeout).map(Box::new).map(StepKind::Act),
         };
+
         let mut is_pivot = false;
         let mut compensation = None;
         if !is_group {
@@ -92,6 +94,7 @@ impl Reader<'_> {
                 .object(self.report, "compensate")
                 .and_then(|compensate| self.compensation(compensate, &name));
         }
+
         let is_simple = matches!(kind, Some(StepKind::Act(_) | StepKind::Signal { .. }) | None);
         if is_pivot && (compensation.is_some() || !is_simple) {
             let message = format!(
@@ -99,6 +102,7 @@ impl Reader<'_> {
             );
             self.report.error(codes::BAD_SAGA, fields.position_of("pivot"), message);
         }
+
         if let (Some(StepKind::Act(action)), Some(undo)) = (&kind, &compensation)
             && has_own_key(&action.target)
             && !has_own_key(&undo.target)
@@ -110,6 +114,7 @@ impl Reader<'_> {
             let issue = Issue::new(crate::Severity::Warning, codes::BAD_SAGA, origin, message);
             self.report.push(issue.remedy("Give the compensation an Idempotency-Key too, such as that of the step with -undo."));
         }
+
         fields.finish(self.report);
         if let Some(StepKind::Act(action)) = &kind {
             if let Some(undo) = compensation.as_mut().filter(|undo| undo.input.is_none()) {
@@ -128,6 +133,7 @@ impl Reader<'_> {
         if let [only] = written_names[..] {
             return Some(only);
         }
+
         let message = format!("{} needs exactly one of {}", fields.path(), alternatives(names));
         let mut issue =
             Issue::error(codes::BAD_SAGA, self.report.origin(fields.position()), message);
@@ -164,6 +170,7 @@ impl Reader<'_> {
                 }
                 name
             };
+
         if !name.is_empty() && self.names.contains(&name) {
             let message = format!("there is a step {name} already");
             self.report.error(codes::DUPLICATE_NAME, fields.position_of("name"), message);
@@ -228,6 +235,7 @@ impl Reader<'_> {
         if target.is_none() && errors == self.report.errors() {
             fields.missing(self.report, if name == "call" { "call.app" } else { "publish.topic" });
         }
+
         let has_reply = matches!(target, Some(Target::Publish { reply_topic: Some(_), .. }));
         let fails_if =
             self.condition(fields, "failsIf", if has_reply { OF_REPLY } else { OF_ANSWER });
@@ -254,6 +262,7 @@ impl Reader<'_> {
             );
             self.report.error(codes::BAD_EXPRESSION, fields.position_of("app"), message);
         }
+
         let method = fields.choice(self.report, "method", &METHODS).unwrap_or("POST").to_owned();
         let path = self.template(&mut fields, "path", OF_STEP);
         if path.as_ref().is_none_or(|path| matches!(path, Template::List(_) | Template::Map(_))) {

@@ -203,6 +203,7 @@ impl Template {
             parts.push(Self::Value(compile(&after[..length])?));
             rest = &after[length + 1..];
         }
+
         if !rest.is_empty() || parts.is_empty() {
             parts.push(Self::Literal(rest.into()));
         }

@@ -37,9 +37,11 @@ fn templates_keep_digits_and_text_stays_text() {
         list: [1, true, "input.id"]"#;
     let (sagas, issues) = read(&document("s", spec));
     assert_eq!(issues, []);
+
     let stored: Definition =
         serde_json::from_str(&serde_json::to_string(&sagas[0]).unwrap()).unwrap();
     let StepKind::Act(action) = &stored.steps[1].kind else { panic!() };
+
     let scope = |id: &str| {
         let steps = r#""steps": {"check-stock": {"left": 1234567890123456788}}"#;
         Json::or_text(
@@ -51,6 +53,7 @@ fn templates_keep_digits_and_text_stays_text() {
         action.input.as_ref().unwrap().value(&scope("7")).unwrap().to_string(),
         r#"{"country":"NO","exact":0.10000000000000000001,"list":[1,true,"input.id"],"long":"89014103211118510721","sum":1234567890123456789,"text":"7 costs ${x} }"}"#
     );
+
     let Target::Call { path, .. } = &action.target else { panic!() };
     assert_eq!(path.path(&scope("a/b?c&d")).unwrap(), "/orders/a%2Fb%3Fc&d?note=a%2Fb%3Fc%26d");
     assert!(path.path(&scope("..")).is_err());
@@ -109,6 +112,7 @@ fn sagas_are_linked_and_checked_as_a_whole() {
     ] {
         assert!(with(steps).1[0].message.contains(words), "{steps}");
     }
+
     let undo = "compensate: {call: {app: a, path: '/${steps.x.id}'}}";
     let (sagas, issues) = with(&format!("[{{name: x, call: {{app: a, path: /}}, {undo}}}]"));
     assert_eq!((sagas.len(), issues[0].severity), (2, Severity::Warning));
@@ -121,6 +125,7 @@ fn the_schema_has_the_fields_that_are_read() {
             .extend(schema["properties"].as_object().into_iter().flat_map(|it| it.keys().cloned()));
         schema.as_object().into_iter().flat_map(|it| it.values()).for_each(|it| names(it, found));
     }
+
     let spec = "
   deadline: 1h
   flow: {rate: {limit: 1}}
@@ -134,6 +139,7 @@ fn the_schema_has_the_fields_that_are_read() {
     - {name: f, saga: other}
 scopes: [shop]";
     assert_eq!(parse(Path::new("saga.yaml"), document("s", spec).as_bytes()).1, []);
+
     let in_code = document("w", "  onError: pause").replace("Saga", "Workflow");
     assert_eq!(parse(Path::new("workflow.yaml"), in_code.as_bytes()).1, []);
     let asked = ASKED.take().into_iter().filter(|(path, _)| path.starts_with("spec"));
@@ -158,14 +164,17 @@ fn options_are_read_and_misspelt_ones_refused() {
   triggers: [{schedule: '@daily', name: night, overlap: skip, catchUp: 1h}]",
     );
     assert_eq!(issues, []);
+
     let Body::Workflow(workflow) = &resources[0].body else { panic!("{resources:?}") };
     let options = workflow.options();
     assert!(options.pauses_on_error && options.refuses_reuse);
+
     let scope = Json::from(serde_json::json!({"input": {"customer": "c7"}}));
     assert_eq!(options.tags["customer"].text(&scope).unwrap(), "c7");
     let flow = options.flow.unwrap();
     assert_eq!((flow.concurrency, flow.rate.unwrap().period.as_secs()), (Some(2), 60));
     assert_eq!(options.schedules["night"].overlap, super::Overlap::Skip);
+
     for wrong in [
         "onError: puase",
         "flow: {concurrency: 0}",

@@ -55,6 +55,7 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
         Some(_) => (false, text),
         None => return Err("it is empty"),
     };
+
     let total = match rest.strip_prefix(['P', 'p']) {
         Some(iso) => iso_nanoseconds(iso)?,
         None if rest == "0" => 0,
@@ -78,6 +79,7 @@ fn go_nanoseconds(mut rest: &str) -> Result<u128, &'static str> {
     if rest.is_empty() {
         return Err("there is no number");
     }
+
     while !rest.is_empty() {
         let (number, after) = split_number(rest)?;
         let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
@@ -104,6 +106,7 @@ fn iso_nanoseconds(rest: &str) -> Result<u128, &'static str> {
     if time.map_or(date.is_empty(), str::is_empty) {
         return Err("it ends too early");
     }
+
     let mut total = 0_u128;
     let parts = [(date, [("W", 7 * DAY), ("D", DAY), ("", 0)])]
         .into_iter()
@@ -120,6 +123,7 @@ fn iso_nanoseconds(rest: &str) -> Result<u128, &'static str> {
                 rest = &after[1..];
                 continue;
             }
+
             let index = next
                 + offset.ok_or(if calendar {
                     "years and months have no fixed length"

@@ -33,6 +33,7 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         [0xfe, 0xff, ..] => return wide(u16::from_be_bytes),
         _ => {}
     }
+
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     // Text never has a zero byte; UTF-16 without a mark has one in every other place.
     let zero = bytes.iter().take(1024).position(|byte| *byte == 0);
@@ -74,6 +75,7 @@ mod tests {
         ] {
             assert_eq!(text(&saved).unwrap(), clean);
         }
+
         let unmarked: Vec<u8> = "a: b".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(text(&unmarked), Err(NotText { line: 1, column: 2 }));
         assert_eq!(text(b"a: b\nc: Z\xfcrich"), Err(NotText { line: 2, column: 5 }));

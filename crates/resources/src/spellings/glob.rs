@@ -46,6 +46,7 @@ impl Glob {
         // `reached[n]`: the first `n` tokens match the characters read so far.
         let mut reached = vec![false; self.0.len() + 1];
         reached[0] = true;
+
         let skip_stars = |reached: &mut [bool]| {
             for (at, token) in self.0.iter().enumerate() {
                 reached[at + 1] |= reached[at] && *token == Token::Star;

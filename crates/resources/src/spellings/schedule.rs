@@ -69,17 +69,20 @@ impl Schedule {
                 (TimeZone::get(name).map_err(ScheduleError::Zone)?, text.trim())
             }
         };
+
         if let Some(interval) = text.strip_prefix("@every ") {
             if zoned.is_some() {
                 return Err(ScheduleError::IntervalWithZone);
             }
             return duration(interval).map(Self::Every).map_err(|_| ScheduleError::Interval);
         }
+
         let text = if text.eq_ignore_ascii_case("@midnight") { "@daily" } else { text };
         let named = text.starts_with('@');
         if !named && !(5..=6).contains(&text.split_whitespace().count()) {
             return Err(ScheduleError::FieldCount);
         }
+
         let parser = CronParser::builder().sloppy_ranges(true).build();
         let parse = |fields: &[String]| {
             parser.parse(&fields.join(" ")).map_err(|error| match error {
@@ -92,10 +95,12 @@ impl Schedule {
         let mut fields = plain_fields(text);
         // The other entries of a list with `*` must be valid too.
         parse(&fields)?;
+
         // Only `*` as a day of the month or week leaves the choice of days to the other field.
         let is_any = |field: &&mut String| field.split(',').any(|entry| entry == "*/1");
         fields.iter_mut().filter(is_any).for_each(|field| "*".clone_into(field));
         let cron = parse(&fields)?;
+
         // The parser accepts a field that matches nothing, and then searches for its time without end.
         let matches_any = |end, matches: &dyn Fn(u32) -> bool| (0..end).any(matches);
         let pattern = &cron.pattern;
@@ -210,6 +215,7 @@ mod tests {
             berlin("@hourly", autumn),
             ["10-31 00:00:00", "10-31 01:00:00", "10-31 02:00:00"]
         );
+
         // That day has no midnight.
         let santiago = times("TZ=America/Santiago @daily", "2025-09-06T12:00:00Z", 2);
         assert_eq!(santiago, ["09-07 04:00:00", "09-08 03:00:00"]);
@@ -263,6 +269,7 @@ mod tests {
         ] {
             assert_eq!(next(text, from), expected, "{text}");
         }
+
         for wrong in [
             "",
             "x",

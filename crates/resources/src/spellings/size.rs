@@ -15,6 +15,7 @@ fn read(text: &str) -> Result<u64, &'static str> {
     if let Some(rest) = text.strip_prefix('-') {
         return read(rest).map(|_| u64::MAX);
     }
+
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, suffix) = text.split_at(end);
     let suffix = suffix.trim().to_ascii_lowercase();
@@ -30,11 +31,13 @@ fn read(text: &str) -> Result<u64, &'static str> {
         "ti" => 1 << 40,
         _ => return Err("the unit is not one of Ki, Mi, Gi, Ti, k, M, G, T"),
     };
+
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || fraction.contains('.') {
         return Err("there is no number");
     }
     const TOO_LARGE: &str = "it is too large";
+
     let whole: u64 = whole.parse().map_err(|_| TOO_LARGE)?;
     let mut total = u128::from(whole) * u128::from(unit);
     let mut position = u128::from(unit);

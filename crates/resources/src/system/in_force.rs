@@ -39,12 +39,14 @@ impl System<'_> {
                 rule,
             }));
         };
+
         for group in &self.groups {
             for app in group.apps.iter().filter(|app| !app.is_gateway) {
                 let id = if app.id.is_empty() { "the app" } else { app.id };
                 add(id, calls(&app.configuration.access_control));
                 add(id, other_restrictions(app.configuration));
             }
+
             let mut policies = Policies::new();
             for resource in group.resources {
                 if let Body::Gateway(document) = &resource.body
@@ -53,6 +55,7 @@ impl System<'_> {
                     policies.entry(&document.head.name).or_default().push((document, policy));
                 }
             }
+
             for resource in group
                 .resources
                 .iter()
@@ -82,6 +85,7 @@ impl System<'_> {
                 }
             }
         }
+
         // The rules of one subject keep their order, since the first that matches decides.
         all.sort_by(|one, other| (one.area, &one.subject).cmp(&(other.area, &other.subject)));
         let mut seen = BTreeSet::new();
@@ -140,12 +144,14 @@ fn calls(control: &AccessControl) -> Vec<Rule> {
                 operation.name
             ));
         }
+
         let rest = if policy.operations.is_empty() { "anything" } else { "anything else" };
         rules.push(format!(
             "{caller} {} call {rest}",
             may(policy.default_action.unwrap_or(default))
         ));
     }
+
     let who = if default == Action::Allow { "open: every" } else { "no" };
     let other = if policies.is_empty() { "" } else { " other" };
     rules.push(format!("{who}{other} app may call its methods"));
@@ -172,6 +178,7 @@ fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
             rules.push(("api", format!("over {shown}: {served}{except}")));
         }
     }
+
     for (area, handlers) in
         [("api", &configuration.http_pipeline), ("calls", &configuration.app_http_pipeline)]
     {
@@ -179,6 +186,7 @@ fn other_restrictions(configuration: &Configuration) -> Vec<Rule> {
             (area, format!("HTTP requests pass {} ({})", handler.name, handler.type_name))
         }));
     }
+
     rules.extend(configuration.secret_scopes.iter().flatten().map(secrets));
     rules.extend(
         configuration
@@ -235,6 +243,7 @@ fn topics(broker: &Component) -> Vec<String> {
     if let Some(entry) = entries.find(|entry| !matches!(entry.value, ValueSource::Literal(_))) {
         return vec![format!("not shown: {} comes from a secret or a variable", entry.name)];
     }
+
     let scopes = topic_scopes(broker);
     let mut rules = Vec::new();
     for (verb, grants) in
@@ -294,6 +303,7 @@ fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
             .filter_map(guard_of)
             .filter(|guard| guard != "open")
             .collect();
+
         let guard = if guards.is_empty() { "open".to_owned() } else { guards.join(", and ") };
         let to = match rule.filters.redirect {
             Some(_) => "a redirect".to_owned(),

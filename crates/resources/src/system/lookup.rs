@@ -43,6 +43,7 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
                 .filter(|mention| is_used || matches!(mention.key, "scopes" | "namespace"));
             issues.extend(relevant.filter_map(|mention| lookup.in_resource(resource, mention)));
         }
+
         for configuration in group.configurations() {
             issues.extend(
                 mentions(&configuration.head)
@@ -95,6 +96,7 @@ impl<'a> SharedNames<'a> {
                     .map(|mention| &*mention.name),
             );
         }
+
         let mut callees = apps.clone();
         let mut first_uses = BTreeMap::new();
         let mut confirmed_topics = BTreeSet::new();
@@ -112,6 +114,7 @@ impl<'a> SharedNames<'a> {
                 }
             }
         }
+
         let trust_domains = system
             .apps()
             .filter_map(|app| app.configuration.access_control.trust_domain.as_deref());
@@ -156,6 +159,7 @@ impl<'a> Lookup<'a> {
                 brokers.insert(name, topic_scopes(component));
             }
         }
+
         let mut endpoints = BTreeMap::<_, Vec<_>>::new();
         for resource in group.resources {
             if let Body::HttpEndpoint(endpoint) = &resource.body {
@@ -163,6 +167,7 @@ impl<'a> Lookup<'a> {
             }
         }
         by_block.insert(None, components.keys().copied().collect());
+
         let by_block = by_block
             .into_iter()
             .map(|(block, names)| (block, names.into_iter().collect()))
@@ -207,6 +212,7 @@ impl<'a> Lookup<'a> {
             Noun::SECRET_STORE if mention.name == IMPLICIT_SECRET_STORE => return None,
             _ => self.unknown(&configuration.head, mention)?,
         };
+
         match mention.noun {
             Noun::SECRET_STORE if self.leaves_every_store_open(configuration) => {
                 issue.severity = Severity::Error
@@ -247,6 +253,7 @@ impl<'a> Lookup<'a> {
         if names.contains(name) || names.contains(id) {
             return None;
         }
+
         // All components and secrets of an app are at hand. Apps may run elsewhere, in any namespace.
         let is_at_hand = matches!(noun, Noun::Component(_) | Noun::Secret);
         let is_complete = is_at_hand || self.system.extent > Extent::Partial;
@@ -257,6 +264,7 @@ impl<'a> Lookup<'a> {
             }
             _ => None,
         };
+
         let original = names
             .original_of(id)
             .or_else(in_other_form)
@@ -296,6 +304,7 @@ impl<'a> Lookup<'a> {
         if app_ids.is_empty() && matches!(resource.body, Body::Component(_)) {
             app_ids.extend(self.group.apps.iter().map(|app| app.id));
         }
+
         let lacks = |app_id: &&str| {
             components.iter().all(|component| !component.head.applies_to(app_id, None))
         };
@@ -322,6 +331,7 @@ impl<'a> Lookup<'a> {
             Body::Gateway(_) | Body::Workflow(_) => scopes.iter().map(String::as_str).collect(),
             _ => return None,
         };
+
         let lacks = |app_id: &&str| endpoints.iter().all(|head| !head.applies_to(app_id, None));
         let app_id = callers.into_iter().find(lacks)?;
         let message = format!("the app {app_id} is not in the scopes of the HTTP endpoint {name}");
@@ -343,6 +353,7 @@ impl<'a> Lookup<'a> {
                 near,
             ));
         }
+
         let is_consumed = mention.key == "replyTopic" || resource.consumes(topic);
         let (setting, permits): (_, fn(&TopicScopes, &str, &str) -> bool) = if is_consumed {
             ("subscriptionScopes", TopicScopes::can_subscribe)
@@ -366,6 +377,7 @@ impl<'a> Lookup<'a> {
         if self.shared.confirmed_topics.contains(topic) {
             return None;
         }
+
         let original = self
             .shared
             .topics
@@ -382,6 +394,7 @@ impl<'a> Lookup<'a> {
             }
             None => return None,
         };
+
         let message =
             format!("{} names the topic {topic}, which is named nowhere else", mention.key);
         Some(finding(
@@ -402,6 +415,7 @@ impl<'a> Lookup<'a> {
             .filter(|(api, _)| api == name)
             .map(|(_, version)| *version)
             .collect();
+
         let denied: Vec<_> =
             configuration.api.denied.iter().flatten().filter(|rule| rule.name == *name).collect();
         if served.is_empty()
@@ -410,6 +424,7 @@ impl<'a> Lookup<'a> {
         {
             return None;
         }
+
         let message = format!("{name} is denied only in a version that it does not have");
         let issue = Issue::error(codes::PROTECTION_VOID, mention.origin.clone(), message);
         Some(issue.remedy(format!("Deny it in each of its versions: {}.", served.join(", "))))
@@ -425,6 +440,7 @@ impl<'a> Lookup<'a> {
         if self.group.resources.iter().any(is_same_document) {
             return None;
         }
+
         let message =
             format!("--config skips this document, and with it the protection {}", mention.name);
         Some(

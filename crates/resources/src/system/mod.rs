@@ -142,6 +142,7 @@ impl<'a> AppGroup<'a> {
                 })
                 .collect();
         }
+
         let mut seen = BTreeSet::new();
         self.apps
             .iter()

@@ -43,6 +43,7 @@ impl<'a> Names<'a> {
             }
             index
         });
+
         let mut candidates = variants(written)
             .into_iter()
             .filter_map(|variant| by_variant.get(&variant))

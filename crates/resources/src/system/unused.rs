@@ -15,6 +15,7 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
     let used = Usage::by(system);
     // An app that is not known may be the one that uses a configuration, and with it the middleware.
     let knows_configurations = system.extent > Extent::Partial && system.other_apps.is_empty();
+
     // A sidecar without any configuration, beside one that restricts, has most likely lost its --config.
     let is_unconfigured =
         used.configuration_files.is_empty() && system.apps().any(|app| !app.is_gateway);
@@ -60,6 +61,7 @@ pub(super) fn findings(system: &System<'_>) -> Vec<Issue> {
                 }
                 _ => continue,
             };
+
             issues.push(
                 Issue::new(
                     Severity::Warning,
@@ -86,6 +88,7 @@ fn other_claim_checks(system: &System<'_>) -> Vec<Issue> {
         else {
             continue;
         };
+
         let name = &broker.head.name;
         let (first, origin) = first_stores.entry(name).or_insert((store, &resource.origin));
         if *first != store {
@@ -117,6 +120,7 @@ fn in_subfolders(group: &AppGroup<'_>) -> Vec<Issue> {
         .filter(|resource| !is_default(resource))
         .map(|resource| &resource.head().name)
         .collect();
+
     let protects = |resource: &&Resource| match &resource.body {
         Body::WorkflowAccessPolicy(_) => true,
         Body::Gateway(document) => document.guarded_rules().next().is_some(),
@@ -129,6 +133,7 @@ fn in_subfolders(group: &AppGroup<'_>) -> Vec<Issue> {
         }
         _ => false,
     };
+
     let issue = |resource: &Resource| {
         let message = format!("{} is not in force: subfolders are not read", resource.head().name);
         Issue::new(Severity::Warning, codes::NOT_IN_FORCE, resource.origin.clone(), message)
@@ -157,6 +162,7 @@ fn unreached_limits(group: &AppGroup<'_>) -> Vec<Issue> {
             }
         }
     }
+
     let issue = |(id, origin): (&String, &Origin)| {
         let message = format!(
             "the inbound limits of {id} are not in force: {id} is not in the scopes of this document"
@@ -193,11 +199,13 @@ impl<'a> Usage<'a> {
                 Err(_) => used.has_invalid_route |= document.is_route(),
             }
         }
+
         for group in
             system.groups.iter().filter(|group| group.apps.iter().any(|app| app.is_gateway))
         {
             used.of_gateway.extend(group.resources.iter().map(|resource| &resource.origin));
         }
+
         for configuration in system.groups.iter().flat_map(AppGroup::configurations) {
             let handlers = configuration
                 .http_pipeline

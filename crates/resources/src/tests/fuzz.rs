@@ -19,6 +19,7 @@ fn fuzz_parse(bytes: &[u8]) {
     for issue in issues.iter().chain(&together).chain(&more).chain(&yet_more).take(20) {
         std::hint::black_box(render(issue, &text));
     }
+
     for resource in &resources {
         let Body::Component(component) = &resource.body else { continue };
         std::hint::black_box(type_catalog::addresses(component));
@@ -80,6 +81,7 @@ fn pieces() -> impl Strategy<Value = String> {
         "apps:\n",
         "version: 1\n",
     ];
+
     let piece = prop_oneof![
         8 => prop::sample::select(PIECES.as_slice()).prop_map(str::to_owned),
         1 => any::<char>().prop_map(String::from),
@@ -146,6 +148,7 @@ fn large_inputs() {
         format!("a: &a {{x: 1}}\n<<: [{}]", "*a,".repeat(size / 3 - 12)),
         keys,
     ];
+
     for input in inputs {
         assert!(input.len() <= crate::load::FILE_BYTES_MAX);
         fuzz_parse(input.as_bytes());

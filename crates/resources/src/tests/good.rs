@@ -29,6 +29,7 @@ fn component() {
     assert_eq!(component.secret_store.as_deref(), Some("vault"));
     assert_eq!(component.head.namespace.as_deref(), Some("prod"));
     assert_eq!(component.head.labels["team"], "shop");
+
     for (name, text) in [
         ("REDISHOST", "localhost:6379"),
         ("redisDB", "0"),
@@ -38,12 +39,14 @@ fn component() {
     ] {
         assert_eq!(component.literal(name), Some(text), "{name}");
     }
+
     let secret = ValueSource::Secret { name: "redis".into(), key: "password".into() };
     assert_eq!(component.entry("redisPassword").unwrap().value, secret);
     assert_eq!(component.entry("user").unwrap().value, ValueSource::Env("REDIS_USER".into()));
     assert_eq!(component.entry("redisDB").unwrap().origin.line, 18);
     let addresses = type_catalog::addresses(component);
     assert!(addresses.len() == 1 && addresses[0].is_loopback() && addresses[0].port == 6379);
+
     for (app, namespace, applies) in [
         ("shop", None, true),
         ("shop", Some(""), true),
@@ -66,6 +69,7 @@ fn subscriptions() {
     assert_eq!((routes.rules.len(), routes.default.as_deref()), (0, Some("/orders")));
     assert_eq!(dead_letter_topic.as_deref(), Some("dead"));
     assert_eq!((metadata["rawPayload"].as_str(), bulk), ("true", &None));
+
     let rule = &new.routes.rules[0];
     assert_eq!((rule.condition.as_str(), rule.path.as_str()), ("event.type == \"a\"", "/a"));
     assert_eq!((new.routes.rules.len(), new.routes.default.as_deref()), (1, Some("/rest")));
@@ -86,6 +90,7 @@ fn resiliency() {
         let PolicySettings::Timeout(timeout) = named(PolicyKind::Timeout, name) else { panic!() };
         assert_eq!(timeout.attempt, Some(duration), "{name}");
     }
+
     let retry = |name| match named(PolicyKind::Retry, name) {
         PolicySettings::Retry(policy) => policy.retry.clone(),
         other => panic!("{other:?}"),
@@ -93,12 +98,14 @@ fn resiliency() {
     let steady = retry("steady");
     assert_eq!(steady.backoff, Backoff::Constant { delay: secs(2) });
     assert_eq!(steady.max_retries, Some(10));
+
     let growing = retry("growing");
     assert_eq!(growing.backoff, Backoff::exponential(millis(500), secs(15)));
     assert_eq!(growing.max_retries, None);
     assert_eq!(growing.matching.http, Some(vec![429..=429, 500..=599]));
     assert_eq!(growing.matching.grpc, Some(vec![1..=1, 4..=6, 14..=14]));
     assert_eq!(retry("DaprBuiltInServiceRetries").backoff, Backoff::Constant { delay: secs(5) });
+
     let breaker = |name| match named(PolicyKind::CircuitBreaker, name) {
         PolicySettings::CircuitBreaker(breaker) => breaker.clone(),
         other => panic!("{other:?}"),
@@ -109,6 +116,7 @@ fn resiliency() {
         (2, secs(8), secs(45))
     );
     assert_eq!(trip.as_deref(), Some("consecutiveFailures > 8"));
+
     let BreakerPolicy { settings, .. } = breaker("plain");
     assert_eq!(
         (settings.max_requests, settings.interval, settings.timeout),
@@ -158,6 +166,7 @@ fn configuration_access_rules() {
     assert!(!configuration.component_allowed("state.redis", "v1"));
     assert!(configuration.component_allowed("state.redis", "v2"));
     assert!(!configuration.component_allowed("Bindings.SMTP", "v1"));
+
     let control = &configuration.access_control;
     assert_eq!(control.trust_domain.as_deref(), Some("shops"));
     let cart = &control.policies.as_ref().unwrap()[0];
@@ -184,6 +193,7 @@ fn configuration_telemetry_and_other_fields() {
     assert_eq!((otel.protocol, otel.is_secure), (Some(OtelProtocol::Grpc), Some(false)));
     assert_eq!(otel.headers.as_ref().unwrap()["b"], "x y");
     assert_eq!(otel.timeout, Some(Duration::from_secs(5)));
+
     let [handler] = configuration.http_pipeline.as_deref().unwrap() else { panic!() };
     assert_eq!(
         (handler.name.as_str(), &*handler.type_name),
@@ -221,12 +231,14 @@ fn later_configurations_win_field_by_field() {
     read(
         "spec: {tracing: {samplingRate: $RATE, otel: {isSecure: true}}, components: {deny: [state.a, state.b]}}",
     );
+
     let issues = read(
         "spec:\n  tracing: {otel: {isSecure: false}}\n  metric:\n    enabled: ${GONE}\n  components: {deny: [state.c]}\n",
     );
     let mut codes = Vec::from_iter(issues.iter().map(|issue| issue.code));
     codes.sort_unstable();
     assert_eq!(codes, ["OUTR-0127", "OUTR-0160", "OUTR-0160"]);
+
     // A document that cannot be used changes nothing.
     assert!(!read("spec: {components: {deny: [state.d]}, tracing: {samplingRate: 2}}").is_empty());
     let tracing = &configuration.tracing;
@@ -272,6 +284,7 @@ fn run_file() {
     assert_eq!(cart.command, ["python3", "app.py"]);
     let env: Vec<_> = cart.env.iter().map(|(k, v)| format!("{k}={v}")).collect();
     assert_eq!(env, ["A=1", "B=own", "C=true"]);
+
     let settings_of = |app: &run_file::App| -> Vec<String> {
         app.settings.iter().map(|(key, values)| format!("{key}={}", values.join(","))).collect()
     };
@@ -293,6 +306,7 @@ fn run_file() {
     ];
     assert_eq!(settings_of(cart), expected);
     assert_eq!((cart.app_log, pay.app_id.as_str()), (LogDestination::Console, "pay"));
+
     let expected = [
         "app.health.interval=3",
         "app.id=pay",
@@ -337,6 +351,7 @@ fn empty_fields_as_programs_write_them_count_as_absent() {
         assert!(issues.is_empty(), "{issues:?}");
         found.remove(0).body
     };
+
     let retried = |matching: &str| {
         let spec = format!("{{policies: {{retries: {{r: {{matching: {matching}}}}}}}}}");
         let Body::Resiliency(read) = read("Resiliency", &spec) else { panic!() };

@@ -54,6 +54,7 @@ fn with<T>(right: &str, wrong: &str, extent: Extent, ask: impl Fn(&System<'_>) -
         &|_| None,
     ));
     assert!(issues.iter().all(|issue| issue.severity == Severity::Note), "{issues:?}");
+
     let app =
         |id| App { id, namespace: "", is_gateway: id == "gateway", configuration: &configuration };
     let group = AppGroup {
@@ -126,6 +127,7 @@ fn an_app_that_may_run_elsewhere_refuses_no_start() {
             .map(|issue| issue.severity)
             .collect::<Vec<_>>()
     };
+
     assert_eq!(
         severities("{name: w}, scopes: [stock, billing-2, billing-eu]", Extent::Partial),
         []
@@ -133,6 +135,7 @@ fn an_app_that_may_run_elsewhere_refuses_no_start() {
     assert_eq!(severities("{name: w}, scopes: [stock]", Extent::RunFile), [Severity::Note]);
     assert_eq!(severities("{name: w}, scopes: [ship]", Extent::Partial), [Severity::Warning]);
     assert_eq!(severities("{name: w}, scopes: [billnig]", Extent::Partial), [Severity::Error]);
+
     let declared =
         "{name: w, annotations: {outrigger.dev/defined-elsewhere: ship}}, scopes: [ship]";
     assert_eq!(severities(declared, Extent::Whole), []);

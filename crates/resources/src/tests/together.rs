@@ -51,10 +51,12 @@ fn folders_in_name_order_one_level_deep() {
             ("z.yaml", b"kind: \xff"),
         ],
     );
+
     let missing = folder.0.join("missing");
     let (resources, issues) = load(&[missing, folder.0.clone(), folder.0.join("below/d.yaml")]);
     let names: Vec<&str> = resources.iter().map(|r| r.head().name.as_str()).collect();
     assert_eq!(names, ["a", "b", "c", "d"]);
+
     let reported = describe_issues(&issues, &folder.0);
     assert!(
         reported[0].starts_with("missing: error OUTR-0101: missing cannot be read: "),
@@ -85,6 +87,7 @@ fn duplicates_and_undefined_policies_are_reported() {
             ("5.yaml", resiliency.as_bytes()),
         ],
     );
+
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
     assert_eq!(resources.len(), 5);
     assert_eq!(
@@ -110,6 +113,7 @@ fn unused_subscriptions_are_reported() {
              spec: {{pubsubname: bus, topic: '{topic}', routes: {{default: /a}}}}\nscopes: [{scope}]\n---\n"
         )
     };
+
     let text = subscription("one", "t", "a") + &subscription("other", "t", "b");
     let text = text + &subscription("two", "t", "a, c") + &subscription("all", "t/#", "");
     let folder = Folder::new("subscriptions", &[("s.yaml", text.as_bytes()), ("x.yaml.txt", b"a")]);
@@ -133,6 +137,7 @@ fn configurations_and_run_files_from_disk() {
              spec: {{tracing: {{samplingRate: {rate}}}}}\n"
         )
     };
+
     let folder = Folder::new(
         "disk",
         &[
@@ -144,6 +149,7 @@ fn configurations_and_run_files_from_disk() {
     let paths = ["1.yaml", "2.yaml"].map(|name| folder.0.join(name));
     let (read, issues) = load_configuration(&paths, &|_| None, Vec::new());
     assert_eq!((read.tracing.sampling_rate, issues), (Some(0.0), Vec::new()));
+
     let (run_file, issues) = run_file::load(&folder.0);
     assert_eq!(issues, []);
     assert_eq!(run_file.unwrap().apps[0].app_id, "below");
@@ -166,6 +172,7 @@ fn what_programs_leave_in_a_folder_is_passed_over_and_an_empty_file_is_named() {
     let folder = Folder::new("left", &files);
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
     assert_eq!(resources.len(), 1);
+
     let [issue] = &issues[..] else { panic!("{issues:?}") };
     assert_eq!((issue.severity, &*issue.message), (crate::Severity::Warning, "the file is empty"));
     assert!(issue.origin.file.ends_with("new.yaml"));

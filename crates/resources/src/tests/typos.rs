@@ -59,6 +59,7 @@ fn every_misspelt_key_is_reported() {
                 let known = mapping.keys().any(|key| key.eq_ignore_ascii_case(field));
                 known || mapping.insert((*field).to_owned(), Value::Null).is_none()
             });
+
             let (.., clean) = parse(name, document.to_string().as_bytes());
             for (path, field) in fields {
                 let mut document = document.clone();
@@ -99,6 +100,7 @@ fn encodings_and_line_endings_do_not_change_the_result() {
             assert_eq!(read.2, issues, "{name} with {how}");
             assert!((read.0 == resources) && (read.1 == apps), "{name} with {how}");
         }
+
         let tabs: Vec<u8> = clean.replace("\n  ", "\n\t").into_bytes();
         let latin = [clean.as_bytes(), b"# Z\xfcrich\n"].concat();
         for (saved, cause) in [(tabs, "tab"), (latin, "not UTF-8")] {
@@ -195,6 +197,7 @@ fn a_misspelt_access_restriction_rejects_the_document() {
         let reported = issues.iter().any(|issue| issue.code == "OUTR-0146");
         assert_eq!((resources.is_empty(), reported), (refused, refused), "{spec}: {issues:?}");
     }
+
     let component = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: a}\n\
                      spec: {type: state.redis}\nscope: [a]\n";
     assert_eq!(crate::parse(Path::new("c"), component.as_bytes()).1[0].code, "OUTR-0146");

@@ -55,6 +55,7 @@ pub fn addresses_in(type_name: &str, setting: &dyn Fn(&str) -> Option<String>) -
     if !component_type.name.contains(".postgres") {
         return addresses;
     }
+
     let url = texts().next().unwrap_or_default();
     let text_of = |name: &str| {
         let own = setting(name).filter(|value| !value.trim().is_empty());
@@ -101,6 +102,7 @@ fn read(text: &str, port: u16) -> Vec<HostPort> {
             .into_iter()
             .collect();
     }
+
     let pairs = !text.contains("://") && text.contains('=');
     if pairs {
         return key_values(text, port);
@@ -128,6 +130,7 @@ fn key_values(text: &str, default_port: u16) -> Vec<HostPort> {
             _ => {}
         }
     }
+
     let hosts = hosts.strip_prefix("tcp:").unwrap_or(hosts);
     // SQL Server writes host,port; a host name is never digits alone.
     if let Some((host, number)) = hosts.split_once(',')
@@ -171,6 +174,7 @@ fn parse_host_port(text: &str, default_port: u16) -> Option<HostPort> {
         Some(port) => port.parse().ok()?,
         None => default_port,
     };
+
     // A path is a Unix socket, braces are templates: neither is a host.
     let sensible = !host.is_empty() && !host.contains(['/', '{', '}', ' ', '=', '$']);
     (sensible && port > 0).then(|| HostPort { host: host.to_owned(), port })

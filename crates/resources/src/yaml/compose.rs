@@ -47,6 +47,7 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
     let mut events = parser::Parser::new_from_str_with_options(source, options);
     let mut documents = Vec::new();
     let mut builder: Option<TreeBuilder> = None;
+
     // Looking for a cause takes as long as parsing, so only the first failure of a file is explained.
     let mut explained = false;
     loop {
@@ -194,6 +195,7 @@ impl TreeBuilder {
         if tag.suffix().is_empty() {
             return Some("str".into());
         }
+
         self.document.syntax_errors.push(SyntaxError {
             code: codes::TAG_IGNORED,
             position: at,
@@ -218,6 +220,7 @@ impl TreeBuilder {
             let code = codes::HIDDEN_CHARACTER;
             self.document.syntax_errors.push(SyntaxError { code, position: at, message });
         }
+
         if plain && is_in_curly_quotes(&text) {
             let message = "the curly quotes count as part of the text".into();
             let code = codes::CURLY_QUOTES;
@@ -232,6 +235,7 @@ impl TreeBuilder {
             self.remember(anchor, &Arc::new(node));
             return Ok(());
         }
+
         let text = expand(&text, at).unwrap_or_else(|| text.into_owned());
         let node = Arc::new(Node::new(Value::Scalar(Scalar { text, plain }), at));
         self.remember(anchor, &node);
@@ -261,6 +265,7 @@ impl TreeBuilder {
                 Value::Map(map.entries)
             }
         };
+
         let node = Arc::new(Node::new(value, position));
         self.remember(anchor, &node);
         self.add(node, position)
@@ -285,6 +290,7 @@ impl TreeBuilder {
             map.key = Some((scalar.text.clone(), at));
             return Ok(());
         };
+
         if name == "<<" {
             map.merges.push(node);
         } else if let Some(first) = map.by_key.get(&name) {

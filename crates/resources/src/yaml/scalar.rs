@@ -42,6 +42,7 @@ impl Scalar {
             Some("0b" | "0B") => (2, &digits[2..]),
             _ => (10, digits),
         };
+
         let leading_zero = radix == 10 && digits.len() > 1 && digits.starts_with('0');
         if leading_zero || !digits.starts_with(|c: char| c.is_digit(radix)) {
             return None;
@@ -55,6 +56,7 @@ impl Scalar {
             // Numbers beyond 2^53 lose digits here; none of the fields read so is anywhere near.
             return format!("{integer}").parse().ok();
         }
+
         let text = self.text.trim();
         let unsigned = text.trim_start_matches(['-', '+']);
         let leading_zero = unsigned.len() > 1
@@ -87,6 +89,7 @@ impl Scalar {
         if self.is_null() {
             return serde_json::Value::Null;
         }
+
         // A single letter is a string here, although YAML 1.1 makes `y` and `n` booleans: it may be a name.
         match (self.as_switch(), self.as_integer(), self.as_number()) {
             (Some(switch), _, _) if self.text.len() > 1 => switch.into(),

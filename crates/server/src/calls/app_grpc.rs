@@ -44,6 +44,7 @@ impl OnInvoke<'_> {
         if let Some(deadline) = self.named_deadline {
             request.set_timeout(deadline.remaining(self.host.world.mono()));
         }
+
         let max = message_bytes_max(self.host);
         let response = AppCallbackClient::new(self)
             .max_decoding_message_size(max)
@@ -82,6 +83,7 @@ impl<'a> Service<Request<tonic::body::Body>> for OnInvoke<'a> {
                 timeouts: defaults.timeouts.stream_idle(host.settings.call_timeout),
                 ..defaults
             });
+
             let response = response.await;
             record_result(host, trace, callee, &response);
             Ok(errors_as_status(response?))

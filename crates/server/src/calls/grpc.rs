@@ -47,6 +47,7 @@ async fn invoke(
         let message = "the request names no app";
         return Err(Fault::new(&catalogue::DIRECT_INVOKE_NO_APP, message).into());
     }
+
     let path = path_of(&message.method).map_err(|bad| fault(address, &bad.into()))?;
     let method = match message.http_extension.as_ref().map(common::HttpExtension::verb) {
         None | Some(Verb::None) => "POST",
@@ -57,6 +58,7 @@ async fn invoke(
     let callee = callee.inspect_err(|error| observed.unresolved(error));
     let callee = callee.map_err(|error| fault(address, &error))?;
     observed.name_span(&callee, x.span_name.as_deref());
+
     let headers = app_grpc::forwardable_headers(metadata.as_ref());
     let (status, answer) = if callee.is_grpc_app() {
         to_grpc(&x, address, &callee, &path, headers, message).await
@@ -139,6 +141,7 @@ async fn to_http(
     if let Some(Ok(content_type)) = content_type.map(HeaderValue::from_str) {
         headers.insert(header::CONTENT_TYPE, content_type);
     }
+
     let content = message.data.map(|data| Bytes::from(data.value)).unwrap_or_default();
     let fallback_targets = FallbackTargets { host: &x.host, trace: &x.trace, is_grpc: false };
     let defaults = invocation(&x.host, &x.trace, callee, path, x.named_deadline);
@@ -154,6 +157,7 @@ async fn to_http(
     });
     let answer = answer.await;
     record_result(&x.host, &x.trace, callee, &answer);
+
     let (head, content) =
         answer.map_err(|error| fault(address, &callee.reported_error(error)))?.into_parts();
     let content = body::collect(content, x.host.settings.max_body_bytes).await;
@@ -176,6 +180,7 @@ fn convert_http_response(
     if !head.status.is_success() {
         return Err(http_error_status(head.status, content, metadata));
     }
+
     let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
     let data = prost_types::Any { type_url: String::new(), value: content.to_vec() };
     let mut response = Response::new(common::InvokeResponse {
@@ -199,6 +204,7 @@ fn http_error_status(status: StatusCode, content: &[u8], metadata: MetadataMap) 
             ("http.error_message".to_owned(), shown[..end].to_owned()),
         ]),
     };
+
     let code = grpc_of(status);
     let detail = prost_types::Any {
         type_url: "type.googleapis.com/google.rpc.ErrorInfo".to_owned(),
@@ -222,6 +228,7 @@ fn copy_headers(headers: &HeaderMap, metadata: &mut MetadataMap) {
     let mut merged = std::mem::take(metadata).into_headers();
     merged.extend(forwarded);
     *metadata = MetadataMap::from_headers(merged);
+
     let broken: Vec<String> = metadata
         .keys()
         .filter_map(|key| match key {
@@ -252,12 +259,14 @@ pub(crate) async fn proxy(
     if !host.configuration.load().api.permits("invoke", "v1", ApiProtocol::Grpc) {
         return Status::unimplemented("calls to other apps are not served here").into_http();
     }
+
     let (mut head, content) = request.into_parts();
     let target_header = head.headers.remove(names::APP_ID);
     let target_header = target_header.or_else(|| head.headers.get(names::CALLEE_APP_ID).cloned());
     let Some(address) = target_header.as_ref().and_then(|value| value.to_str().ok()) else {
         return Status::unimplemented(no_service(head.uri.path())).into_http();
     };
+
     let refuse = |error: &CallError| {
         proxy_grpc::refusal(proxy_grpc::code(error), &error.to_string()).map(tonic::body::Body::new)
     };
@@ -278,6 +287,7 @@ pub(crate) async fn proxy(
         return Status::unimplemented(message).into_http();
     }
     head.headers.remove(names::STREAM);
+
     let fallback_targets = FallbackTargets { host, trace: &x.trace, is_grpc: true };
     let answer = host.invoker.proxy(Invocation {
         method: head.method,
@@ -290,6 +300,7 @@ pub(crate) async fn proxy(
     });
     let answer = answer.await;
     record_result(host, &x.trace, &callee, &answer);
+
     let mut answer =
         answer.unwrap_or_else(|error| proxy_grpc::refused(&callee.reported_error(error)));
     let took = x.started.elapsed(&*host.world);

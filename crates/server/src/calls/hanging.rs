@@ -43,6 +43,7 @@ fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedP
         let (.., count) = callees.entry(callee).or_insert((*since, path, 0_u64));
         *count += 1;
     }
+
     let problem = |(callee, (since, path, count)): (&str, (Wall, &str, u64))| {
         let first = if path.is_empty() { String::new() } else { format!(", the first for {path}") };
         let what = format!("a call of {callee} has had no complete response for over five minutes");

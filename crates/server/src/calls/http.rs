@@ -174,6 +174,7 @@ impl<'a> HttpCall<'a> {
         if !x.has_policy {
             callee.policy = None;
         }
+
         let mut answer = match CanonicalPath::parse(path) {
             Err(bad) => Err(fault(address, &CallError::BadPath(bad))),
             Ok(path) if callee.is_grpc_app() => {
@@ -191,11 +192,13 @@ impl<'a> HttpCall<'a> {
                     alternates: x.exchange.map(|_| &fallback_targets as _),
                     ..invocation(x.host, x.trace, &callee, &path, x.named_deadline)
                 });
+
                 let answer = answer.await;
                 record_result(x.host, x.trace, &callee, &answer);
                 answer.map_err(|error| fault(address, &callee.reported_error(error)))
             }
         };
+
         let status = answer.as_ref().map_or_else(Fault::http, Reply::status);
         observed.end(&callee, x.method, status, answer.as_mut().ok());
         answer
@@ -216,6 +219,7 @@ async fn send_to_grpc(
             body::collect(body, usize::MAX).await.map_err(|error| malformed(&error.to_string()))?
         }
     };
+
     let request = app_grpc::http_request(x.method, path, x.query, headers, content);
     let call = app_grpc::OnInvoke {
         host: x.host,
@@ -224,6 +228,7 @@ async fn send_to_grpc(
         callee,
         operation: path,
     };
+
     match call.send(app_grpc::forwardable_headers(headers), request).await {
         Ok((answer, headers)) => {
             let content_type = app_grpc::content_type(&answer.content_type, answer.data.as_ref());
@@ -243,6 +248,7 @@ async fn send_to_grpc(
             {
                 return Ok(refusal.into_reply());
             }
+
             let http = http_of(status.code());
             let http = if http.is_success() { StatusCode::INTERNAL_SERVER_ERROR } else { http };
             let code = status.code() as i32;

@@ -92,6 +92,7 @@ impl<'a> ObservedCall<'a> {
             Some(Ending::Degraded { how, .. }) => Outcome::Degraded(how),
             None => Outcome::Ok,
         };
+
         let target = match &callee.target {
             Target::App(app) => (namespace_label(app.namespace()), app.app_id()),
             Target::Endpoint(_) => ("", callee.target.id()),
@@ -154,6 +155,7 @@ impl<'a> ObservedCall<'a> {
             }
             _ => None,
         };
+
         CallFacts {
             decision: callee.log.decision(),
             has_no_timeout: !has_timeout,
@@ -182,6 +184,7 @@ impl<'a> ObservedCall<'a> {
         if !self.trace.context.sampled || was_not_sent {
             return;
         }
+
         let path = call.operation.trim_start_matches('/');
         let span = FinishedSpan {
             name: span_name(app.app_id(), path).into(),

@@ -74,6 +74,7 @@ impl ObservedBody {
         if let Some(spans) = &spans {
             response.extensions_mut().insert(Arc::clone(spans));
         }
+
         let names = [head.target.0, head.target.1, head.method, head.operation, callee];
         *response.body_mut() = Body::new(Self {
             body,
@@ -144,6 +145,7 @@ impl Drop for ObservedBody {
             &self.names[end - length..end]
         });
         let took = self.started.elapsed(&*self.host.world);
+
         // A caller that leaves at once has wanted only the head.
         let has_waited = took.saturating_sub(self.head_took) >= ABANDONED_AFTER;
         if self.failure.is_none() && has_waited && self.bytes_left.is_some_and(|left| left > 0) {
@@ -153,6 +155,7 @@ impl Drop for ObservedBody {
         if let Some((spans, cause)) = self.spans.as_ref().zip(self.failure.as_ref()) {
             spans.fail(cause);
         }
+
         let outcome = Outcome::of(self.failure.as_ref());
         self.host.metrics.invoked(callee, &self.method, self.status, took);
         self.host.metrics.observe(&Observation {

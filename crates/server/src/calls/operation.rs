@@ -88,6 +88,7 @@ pub(crate) async fn resolve(
             return Err(error);
         }
     };
+
     let calls = &components.calls;
     let policy = calls.of(&target, &host.namespace);
     let callee = Callee {
@@ -100,6 +101,7 @@ pub(crate) async fn resolve(
         log: AttemptLog::default(),
         ending: OnceLock::new(),
     };
+
     if let Some(policy) = &callee.policy {
         policy.watch_with(|| {
             let names = &components.resiliencies;
@@ -221,6 +223,7 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
     } else {
         set.extend(trace.headers(exports));
     }
+
     if callee.is_grpc_app() {
         let mut headers = HeaderMap::from_iter(set.iter().cloned());
         add_binary(&mut headers);
@@ -260,11 +263,13 @@ pub(crate) fn record_result(
     if let Some(ending) = ending {
         drop(callee.ending.set(ending));
     }
+
     match &callee.target {
         Target::App(app) => health::called(host, (app.app_id(), app.namespace()), policy, result),
         Target::Endpoint(_) => health::called(host, (callee.target.id(), ""), policy, result),
         Target::Url(base) => health::called(host, (base.root(), ""), policy, result),
     }
+
     // In a trace that begins here, no caller waits for the app.
     if let Some(app) = &host.app
         && trace.parent.is_some()
@@ -328,6 +333,7 @@ pub(crate) fn fault(address: &str, error: &CallError) -> Fault {
         (_, Kind::Exhausted) => &catalogue::DIRECT_INVOKE_OVERLOAD,
         _ => &catalogue::DIRECT_INVOKE,
     };
+
     let address = outrigger_calls::without_secrets(address);
     let fault = Fault::new(entry, format!("failed to invoke {address}: {error}"));
     let effect = if error.nothing_sent() { Effect::Nothing } else { Effect::Unknown };

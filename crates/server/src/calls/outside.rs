@@ -138,15 +138,18 @@ impl<'a> OutsideCall<'a> {
                 .await
                 .map_err(relayed);
         }
+
         // The call path tells the app of a deadline that is in a header. That of gRPC is always told.
         if !is_grpc && let Some(deadline) = self.timeouts.deadline() {
             let left_ms = whole_millis(deadline.remaining(host.world.mono()));
             self.headers.entry(outrigger_resilience::header::TIMEOUT_MS).or_insert(left_ms.into());
         }
+
         let mut observed =
             ObservedCall::begin(host, trace, backend, method.as_str(), self.operation);
         let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
         callee.has_deadline = self.timeouts.deadline().is_some();
+
         let target = host.invoker.outbound().backend(&callee.target);
         let targets = MarkedTargets(FallbackTargets { host, trace, is_grpc });
         let defaults = invocation(host, trace, &callee, path, None);
@@ -164,9 +167,11 @@ impl<'a> OutsideCall<'a> {
             alternates: Some(&targets),
             ..defaults
         };
+
         let answer =
             if is_grpc { host.invoker.proxy(call).await } else { host.invoker.invoke(call).await };
         record_result(host, trace, &callee, &answer);
+
         let mut answer = answer.map_err(|error| callee.reported_error(error));
         let status = match &answer {
             Ok(reply) => reply

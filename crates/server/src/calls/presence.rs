@@ -149,6 +149,7 @@ pub fn unless_on_standby(host: &Host, mut health: HealthWatch) -> HealthWatch {
                     None => pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
                 () = sender.closed() => return,

@@ -87,6 +87,7 @@ impl CallPolicies {
             // State that all targets under the default share, such as a cache, is carried over.
             *default = Arc::new(default.with_state_of(earlier));
         }
+
         let before = old.derived.lock();
         let kept = before.by_target.iter().filter(|(target, _)| !self.named.contains_key(*target));
         let kept = kept.filter_map(|(target, earlier)| {
@@ -228,6 +229,7 @@ mod tests {
         let forced = |policy: &CallPolicy| policy.breakers().unwrap().forced();
         other.breakers().unwrap().force(Some(Forced::Open), outrigger_kernel::Mono(0));
         assert_eq!((forced(&own), forced(&other)), (None, Some(Forced::Open)));
+
         // A reload keeps both states separate; without a policy for the id, the other namespace has none either.
         let after = CallPolicies::new(named(), None).with_state_of(&policies);
         assert_eq!(forced(&after.for_target("orders").unwrap()), None);
@@ -252,6 +254,7 @@ mod tests {
             of(&url(format!("https://{number}.example/hook")));
         }
         assert_eq!(of(&held).forced(), Some(Forced::Open), "not for a flood to undo");
+
         let first = of(&url("https://hooks.example/a".to_owned()));
         let second = of(&url("https://hooks.example/b".to_owned()));
         assert!(Arc::ptr_eq(&first, &second), "one server, one policy");

@@ -44,6 +44,7 @@ impl Probe {
                 connected.map_err(|error| format!("cannot connect to {at}: {error}"))
             })
         };
+
         let ping: Ping = Arc::new(move || {
             let first = select_ok(addresses.iter().map(connect));
             Box::pin(async { first.await.map(drop) })

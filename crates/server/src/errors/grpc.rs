@@ -31,6 +31,7 @@ impl Fault {
             };
             details.push(packed("ResourceInfo", &info));
         }
+
         if !fault.violations.is_empty() {
             let field_violations = fault
                 .violations
@@ -46,6 +47,7 @@ impl Fault {
             let retry_delay = prost_types::Duration::try_from(pause).ok();
             details.push(packed("RetryInfo", &rpc::RetryInfo { retry_delay }));
         }
+
         let status =
             rpc::Status { code: self.grpc() as i32, message: self.message().to_owned(), details };
         let encoded = status.encode_to_vec().into();

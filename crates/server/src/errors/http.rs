@@ -63,6 +63,7 @@ impl Fault {
         if fault.entry.reason.is_empty() {
             return Vec::new();
         }
+
         let mut details = vec![json!({
             "@type": format!("{TYPE_PREFIX}ErrorInfo"),
             "reason": fault.entry.reason,
@@ -78,6 +79,7 @@ impl Fault {
                 "description": resource.description,
             }));
         }
+
         if !fault.violations.is_empty() {
             let violations: Vec<Value> = fault
                 .violations

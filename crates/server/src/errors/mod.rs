@@ -70,6 +70,7 @@ impl Fault {
             message.push_str(". ");
             message.push_str(entry.remedy);
         }
+
         let http = StatusCode::from_u16(entry.http).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         Self(Box::new(Details {
             entry,

@@ -112,6 +112,7 @@ pub fn watch_app(host: &Arc<Host>) -> Option<AppHealth> {
         let slash = if check.path.starts_with('/') { "" } else { "/" };
         http_probe(channel, format!("{slash}{}", check.path))
     };
+
     let counting = Arc::clone(host);
     let counted = Box::new(move |deadline| {
         let host = Arc::clone(&counting);

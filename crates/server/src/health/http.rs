@@ -110,6 +110,7 @@ async fn healthz(
         let message = format!("this is the runtime of {}, not of {value}", x.host.app_id);
         return Err(Fault::new(&catalogue::HEALTH_APP_ID_MISMATCH, message));
     }
+
     let ready = x.host.health.is_ready();
     let readiness = respond(ready, &catalogue::HEALTH_NOT_READY, "the runtime is not ready");
     if query.components.get() == Some("true") {
@@ -143,6 +144,7 @@ fn with_outages(
     if outages.is_empty() {
         return readiness.map(|Empty| None);
     }
+
     // Causes name addresses and files.
     let is_trusted = x.host.settings.admits(&x.parts.headers);
     let mut listed = Vec::new();
@@ -168,6 +170,7 @@ fn with_outages(
             failing.push(sentence);
         }
     }
+
     let entry = &catalogue::HEALTH_COMPONENT_UNREACHABLE;
     let fault = readiness.and(respond(failing.is_empty(), entry, &failing.join("; "))).err();
     let status = fault.as_ref().map_or(StatusCode::OK, Fault::http);

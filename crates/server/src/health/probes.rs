@@ -82,6 +82,7 @@ pub fn watch_store(
                 }
                 format!("{why} ({place})")
             };
+
             // A process that shares a data folder may come to hold it.
             while space.can_be_unavailable() {
                 let is_up = probe(world, &outages, STORE, ping, on_failure).await;
@@ -89,6 +90,7 @@ pub fn watch_store(
             }
             outages.works(world, STORE);
         };
+
         let has_room = async {
             while refusals.changed().await.is_ok() {
                 loop {
@@ -130,6 +132,7 @@ async fn ping_store(space: &Space, slow_answers: &AtomicU32) -> Result<(), Store
         ReadError::Unavailable(why) => StoreTrouble::Unavailable(why),
         damaged => StoreTrouble::Unreadable(damaged),
     })?;
+
     let took = space.world().mono().since(began);
     let count = if took > SLOW { before.saturating_add(1) } else { 0 };
     slow_answers.store(count, Relaxed);
@@ -174,6 +177,7 @@ pub(super) async fn probe_components(host: &Host) {
         expect_components(host, &components);
         let probes = components.probes.clone();
         drop(components);
+
         let each = probes.iter().map(async |(name, Probe { ping, interval })| {
             loop {
                 let key = (&*host.app_id, Kind::Component, name.as_str());
@@ -207,6 +211,7 @@ async fn probe<F: Future<Output = Result<(), E>>, E: fmt::Display>(
         world.sleep(REPEAT_AFTER).await;
         ping().await
     });
+
     let mut result = within(world, Deadline::after(world, SILENCE_MAX), &mut twice).await;
     if result.is_err() {
         // A known cause says more.
@@ -215,6 +220,7 @@ async fn probe<F: Future<Output = Result<(), E>>, E: fmt::Display>(
         }
         result = within(world, Deadline::after(world, PROBE_MAX), twice).await;
     }
+
     match result {
         Ok(Ok(())) => outages.works(world, key),
         Ok(Err(error)) => fail(error.to_string()),

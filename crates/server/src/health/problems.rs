@@ -27,6 +27,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
                     ("breaker-open", &*app, format!("outrigger policy status {name} -a {app}"))
                 }
             };
+
             let problem = ListedProblem::new(Severity::Error, kind, app, what);
             problem
                 .since(outage.since.wall)

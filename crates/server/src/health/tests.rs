@@ -31,6 +31,7 @@ fn starting(settings: Settings) -> Arc<Host> {
         let target = AppTarget { protocol, host: String::new(), port, socket };
         AppChannel::new(target, ChannelSettings::default(), Arc::clone(&world))
     });
+
     let outbound = OutboundClient::new(OutboundSettings::default(), Arc::clone(&world));
     Host::new(HostParts {
         blocks: Box::leak(Box::new(crate::Blocks::new(&[]))),
@@ -102,6 +103,7 @@ async fn a_store_that_hangs_or_refuses_is_shown_until_it_returns() {
         assert_eq!(ask(&host, "GET", "/v1.0/healthz?components=true").await.0, 204);
         link.interrupt(Some(outage));
         assert_eq!(after(&host, 8).await.0, 503);
+
         let (status, outages) = after(&host, 592).await;
         assert_eq!((status, outages[0]["cause"].as_str()), (503, Some(cause)));
         assert!((598..=600).contains(&outages[0]["seconds"].as_u64().unwrap()), "{outages}");
@@ -135,6 +137,7 @@ async fn a_store_that_keeps_answering_slowly_is_shown_but_still_waited_for() {
         link.interrupt(None);
         host.world.sleep(Duration::from_millis(1)).await;
     }
+
     let (status, outages) = after(&host, 0).await;
     assert!(status == 503 && outages[0]["cause"].to_string().contains("above 400 ms"), "{outages}");
     assert!(!space.is_unavailable());
@@ -180,6 +183,7 @@ async fn a_component_is_probed_without_traffic_until_it_is_removed() {
     host.use_components(Arc::clone(&components));
     assert_eq!(after(&host, 1).await.0, 503, "it has never answered");
     assert_eq!(after(&host, 9).await.0, 503);
+
     host.use_components(components);
     let (_, outages) = after(&host, 10).await;
     assert_eq!(
@@ -203,6 +207,7 @@ async fn callees_and_breakers_are_shown_and_leave_the_app_ready() {
     let (status, outages) = after(&host, 1).await;
     let names = [0, 1].map(|at| outages[at]["name"].as_str());
     assert_eq!((status, names), (200, [Some("order-api"), Some("pay")]));
+
     ask(&host, "POST", "/v1.0-alpha1/policies/pay/auto").await;
     assert_eq!(after(&host, 1).await.1.as_array().map(Vec::len), Some(1));
     assert_eq!(after(&host, 400).await.0, 204, "a callee that is no longer called is forgotten");
@@ -235,6 +240,7 @@ async fn an_app_that_does_not_start_or_is_unhealthy_is_a_problem() {
     };
     assert_eq!(found(29).await, "");
     assert_eq!(found(2).await, "an instance of shop has not started");
+
     host.health.set_ready(true);
     assert_eq!(found(1).await, "");
     tokio::select! {
@@ -257,6 +263,7 @@ async fn a_call_of_an_unknown_app_waits_for_the_start_of_the_runtime() {
     let resolve = || crate::calls::resolve(&host, "till", &headers, None);
     assert!(resolve().await.is_err());
     assert_eq!(host.world.mono().since(began), Duration::from_secs(3));
+
     let starting = async {
         host.world.sleep(Duration::from_secs(1)).await;
         let registration = host.directory.register_without_port("till", "");

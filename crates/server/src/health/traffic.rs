@@ -31,6 +31,7 @@ pub(crate) fn called(
     if policy.is_some_and(|policy| policy.target_breaker().is_some()) {
         host.metrics.troubled.notify_one();
     }
+
     let response = match result {
         Ok(response) => response,
         Err(error) => return not_reached(host, callee, error),
@@ -41,6 +42,7 @@ pub(crate) fn called(
         }
         response.headers().get_all(name).into_iter().next_back()?.to_str().ok()
     };
+
     match (header("outrigger-degraded"), header("cache-status")) {
         // A feature flag has switched the calls off.
         (Some(how), _) if how.contains("flag=") => {}
@@ -106,6 +108,7 @@ pub(super) async fn follow(host: &Host) {
                 outages.works(world, (app_id, Kind::Breaker, &outage.name));
             }
         }
+
         for (name, cause) in open {
             let Some(cause) = cause else { continue };
             let callee =
@@ -114,6 +117,7 @@ pub(super) async fn follow(host: &Host) {
             outages.failed(world, (app_id, Kind::Breaker, &name), now, 1, cause);
         }
         world.sleep(PAUSE).await;
+
         let troubled = host.metrics.troubled.notified();
         if outages.troubles(app_id).iter().any(|outage| !outage.kind.is_probed()) {
             let _ = within(world, Deadline::after(world, LISTED_FOR / 10), troubled).await;
@@ -139,6 +143,7 @@ fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
         let reason = open.entry(target.to_owned()).or_default();
         *reason = reason.take().or(why);
     };
+
     let of_calls = components.calls.all();
     for (target, policy) in &of_calls {
         if let Some(breaker) = policy.target_breaker() {
@@ -148,6 +153,7 @@ fn open_breakers(host: &Host) -> BTreeMap<String, Option<String>> {
             look(target, "calls of one operation", &breaker);
         }
     }
+
     for (name, policy) in components.outbound_policies() {
         if let Some(breaker) = policy.breaker() {
             look(name, "operations", breaker);

@@ -19,6 +19,7 @@ impl CallerIdentity {
         // An app without a namespace is in the one that access lists call "default".
         let namespace = namespace_or_default(&parts.namespace).to_owned();
         let trust_domain = parts.configuration.access_control.trust_domain.clone();
+
         // Ids come from the command line and are plain; one that is not a valid header value becomes empty.
         let value = |text: &str| {
             HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))

@@ -79,6 +79,7 @@ impl<'a> KeyedCall<'a> {
             details.step = step(names::IDEMPOTENCY_KEY)
                 .filter(|step| Some(step) != details.undone_step.as_ref());
         }
+
         // The settings have not asked for this check, which is only there for the step's compensation to wait for.
         let is_exempt = with_settings(host, |settings| is_selected(settings, head, Some(content)))
             == Some(false)
@@ -94,6 +95,7 @@ impl<'a> KeyedCall<'a> {
                 content,
             ]);
         }
+
         let mut call = Self::new(host, head, content, &scope, details)?;
         call.request.repeats_interrupted |= is_exempt;
         call.stores_server_errors &= !is_exempt;
@@ -113,6 +115,7 @@ impl<'a> KeyedCall<'a> {
         // Clients of a gateway choose their keys independently.
         scope.extend(head.headers.get(SUBJECT).map(HeaderValue::as_bytes));
         scope.extend(settings.scope_headers.iter().map(|name| value(head, name)));
+
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let fingerprint = digest([head.method.as_str().as_bytes(), target.as_bytes(), content]);
         let missing = || {
@@ -122,6 +125,7 @@ impl<'a> KeyedCall<'a> {
                 "the app requires an idempotency key".to_owned(),
             )
         };
+
         let request =
             request(host, &settings, &head.headers, &scope, fingerprint)?.ok_or_else(missing)?;
         let meaning = meaning::of_request(head, content);

@@ -65,6 +65,7 @@ fn of_body(headers: &HeaderMap, content: &[u8]) -> Bytes {
     let content_type =
         headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (media_type, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
+
     // Tools such as curl call JSON a form, so the content is asked first.
     let understood = of_json(content).or_else(|| match &*media_type.trim().to_ascii_lowercase() {
         "application/x-www-form-urlencoded" if content.len() <= PARSED_BYTES_MAX => {
@@ -88,6 +89,7 @@ fn of_pairs(text: &[u8]) -> Bytes {
     let mut pairs = Vec::from_iter(
         pairs.map(|pair| Vec::from_iter(pair.splitn(2, |byte| *byte == b'=').map(decode))),
     );
+
     // Frameworks build lists of objects from names such as `items[][sku]` by their order.
     if !pairs.iter().any(|pair| pair[0].windows(3).any(|window| window == b"[][")) {
         pairs.sort_by(|one, other| one[0].cmp(&other[0]));
@@ -116,6 +118,7 @@ fn of_grpc(headers: &HeaderMap, content: &[u8]) -> Option<Bytes> {
     if u32::from_be_bytes(*length) as usize != message.len() {
         return None;
     }
+
     Some(match is_compressed {
         0 => of_message(message),
         _ => of_message(&decompressed(
@@ -137,6 +140,7 @@ fn of_fields(mut rest: &[u8], depth_left: usize) -> Option<Bytes> {
     if rest.len() > PARSED_BYTES_MAX {
         return None;
     }
+
     let mut canonical = Vec::new();
     while !rest.is_empty() {
         let field = rest;
@@ -254,6 +258,7 @@ mod tests {
             .read_to_end(&mut packed)
             .unwrap();
         assert_eq!(meaning("/", ("content-encoding", "gzip"), packed), form("/", "[ 1 ]"));
+
         let upload = |boundary, text| {
             let content = format!("--{boundary}\r\n\r\n{text}\r\n--{boundary}--\r\n");
             meaning(
@@ -264,6 +269,7 @@ mod tests {
         };
         assert_eq!(upload("one", "a"), upload("another", "a"));
         assert_ne!(upload("one", "a"), upload("one", "b"));
+
         let nested = |json: &str| of_message(&json.to_owned().encode_to_vec().encode_to_vec());
         assert_eq!(nested(r#"{"a":1,"b":2}"#), nested(r#"{"b": 2, "a": 1}"#));
         assert_ne!(nested(r#"{"a":1}"#), nested(r#"{"a":2}"#));

@@ -135,6 +135,7 @@ impl RequestKey {
             if let Some(key_state) = keys.known(request).await.map_err(failed)? {
                 return self.replay(key_state);
             }
+
             let receipt = slot.get_or_init(|| receipt);
             let outcome = change(deadline).await;
             // An equal request may have come first meanwhile, and be the reason why this one has failed.

@@ -93,6 +93,7 @@ fn hash_of_credentials(head: &Parts, login: Option<&Login>) -> Bytes {
         if added == Some(name) || name.as_str().starts_with("dapr-") {
             continue;
         }
+
         let values = match login {
             Some(Login::Token(login)) if name == header::AUTHORIZATION => vec![login.as_bytes()],
             Some(_)
@@ -206,6 +207,7 @@ mod tests {
                 ],
             )
         };
+
         let ann = r#"{"sub": "ann"}"#;
         assert!(renews([ann; 2], [CLIENT; 2]));
         assert!(!renews([ann, r#"{"sub": "bob"}"#], [CLIENT; 2]));
@@ -213,6 +215,7 @@ mod tests {
         assert!(!renews([ann; 2], [("cookie", "account=1"), ("cookie", "account=2")]));
         assert!(!renews([ann; 2], [("x-tenant", "1"), ("x-tenant", "2")]));
         assert!(!renews([ann; 2], [("authorization", "shared"); 2]));
+
         for claims in ["{}", r#"{"sub": ""}"#, r#"{"sub": "acme", "key": "acme"}"#] {
             assert!(!renews([claims; 2], [CLIENT; 2]), "{claims}");
         }
@@ -225,6 +228,7 @@ mod tests {
             assert!(!is_replayed(&[(name, "a")], &[(name, "b")]), "{name}");
             assert!(!is_replayed(&[(name, "a")], &[]), "{name}");
         }
+
         let [one, other] = [1, 2].map(|tenant| {
             URL_SAFE_NO_PAD.encode(format!(r#"{{"iss": "i", "sub": "ann", "tid": {tenant}}}"#))
         });

@@ -81,6 +81,7 @@ pub(super) async fn keep(
     if !is_final(status, stores_server_errors) || status == StatusCode::CONFLICT && asks_again {
         return (Ending::NotDone, reply);
     }
+
     let (head, mut rest) = reply.into_parts();
     let content_type =
         head.headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
@@ -103,6 +104,7 @@ pub(super) async fn keep(
             None => is_whole = true,
         }
     }
+
     let content = content.freeze();
     let is_grpc = content_type.starts_with(b"application/grpc");
     let stored = StoredResponse {
@@ -113,6 +115,7 @@ pub(super) async fn keep(
         owner: Some(owner.hash.clone()),
         session: owner.session_hash.clone(),
     };
+
     let ending = if is_grpc && error.is_some() {
         // The status of gRPC comes last, so it is unknown.
         Ending::Interrupted
@@ -121,6 +124,7 @@ pub(super) async fn keep(
     } else {
         Ending::NotDone
     };
+
     let body = if is_whole {
         whole(content, trailers)
     } else {
@@ -144,6 +148,7 @@ pub(super) fn replay(
             None => Withheld::UnknownOwner { status: stored.status },
         });
     }
+
     let status = u16::try_from(stored.status).ok().and_then(|code| StatusCode::from_u16(code).ok());
     let (status, content) =
         status.zip(stored.body).ok_or(Withheld::NoBody { status: stored.status })?;

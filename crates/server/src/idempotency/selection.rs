@@ -41,6 +41,7 @@ pub(super) fn is_selected(settings: &Idempotency, head: &Parts, content: Option<
         method = verb.and_then(|verb| verb.as_str_name().parse().ok()).unwrap_or(Method::POST);
         path = message.method;
     }
+
     let is_below_listed_path = |path: String| {
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
         parents

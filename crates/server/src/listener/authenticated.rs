@@ -30,6 +30,7 @@ pub(super) fn set_identity_headers(headers: &mut HeaderMap, identity: &PeerIdent
     for name in RUNTIME_HEADERS {
         headers.remove(name);
     }
+
     let identity_headers = [
         (names::CALLER_APP_ID, &identity.caller.app_id),
         (names::CALLER_NAMESPACE, &identity.caller.namespace),
@@ -50,6 +51,7 @@ pub(super) async fn operation(
     if request.uri().path() != ON_INVOKE {
         return Ok((request, None));
     }
+
     let bad = |reason| CallError::BadTarget { target: identity.app_id.clone(), reason };
     let (head, message) = request.into_parts();
     let message = body::collect(message, MESSAGE_BYTES_MAX + PREFIX_BYTES).await;
@@ -61,6 +63,7 @@ pub(super) async fn operation(
     if prefix[0] != 0 || usize::try_from(length) != Ok(content.len()) {
         return Err(bad("an invocation is one message, and not compressed"));
     }
+
     let read = InvokeRequest::decode(content);
     let read = read.map_err(|_| bad("an invocation whose message cannot be read"))?;
     Ok((Request::from_parts(head, body::full(message)), Some(read.method)))

@@ -121,6 +121,7 @@ async fn handshake(
             address = proxy_protocol::read_client(tcp).await?.unwrap_or(address);
         }
     }
+
     let address_text = HeaderValue::try_from(address.to_string()).map_err(io::Error::other)?;
     let mut client =
         Client { address, address_text, tls_name: None, certificates: Vec::new(), _permit: permit };
@@ -148,6 +149,7 @@ pub fn serve_clients(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(STREAM_UNSENT_BYTES);
+
     let builder = Arc::new(builder);
     Box::pin(async move {
         let serve = |socket, permit| {
@@ -168,6 +170,7 @@ pub fn serve_clients(
                     }
                     _ => return,
                 };
+
                 let client = Arc::new(client);
                 let count = Arc::<RequestCount>::default();
                 let counted = Arc::clone(&count);
@@ -186,6 +189,7 @@ pub fn serve_clients(
                     let client = Arc::clone(&client);
                     announcing_close(request, move |request| requests.answer(client, request))
                 };
+
                 let served = {
                     let made = builder.serve_connection_with_upgrades(
                         TokioIo::new(stream),

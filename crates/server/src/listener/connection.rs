@@ -220,6 +220,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for TrackedBody<B> {
             // hyper flushes the socket next, and `TimeoutStream::poll_flush` wakes this task when that is done.
             return Poll::Pending;
         }
+
         let polled = Pin::new(&mut this.body).poll_frame(cx);
         match (&this.progress, &polled) {
             // HTTP/2 has its own flow control.

@@ -61,6 +61,7 @@ pub fn serve_direct(
                 let accepting = within(&*world, until, TlsAcceptor::from(tls).accept(socket));
                 let accepted = shutdown.drain.run_until_cancelled(Box::pin(accepting)).await;
                 drop(handshake);
+
                 let Some(Ok(Ok(stream))) = accepted else { return };
                 if let Some(chain) =
                     stream.get_ref().1.peer_certificates().filter(|chain| admits(chain))
@@ -75,10 +76,12 @@ pub fn serve_direct(
                         }
                         answer(request)
                     };
+
                     let mut builder =
                         builder(&world, Limits { keep_alive: HOST_KEEP_ALIVE, ..LIMITS })
                             .http2_only();
                     builder.http2().initial_stream_window_size(STREAM_WINDOW);
+
                     let made = connection(&builder, &world, stream, answer);
                     tokio::select! {
                         biased;

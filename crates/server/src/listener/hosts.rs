@@ -175,6 +175,7 @@ pub async fn serve_hosts(
         logged: AtomicU64::new(0),
         world,
     });
+
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let serve = |socket, handshake| {
         let hosts = Arc::clone(&hosts);
@@ -251,6 +252,7 @@ impl HostServer {
             self.log("there are too many handshakes with one address");
             return None;
         }
+
         let deadline = Deadline::after(&*self.world, HANDSHAKE_WITHIN);
         let handshake = pin!(self.handshake(socket));
         let accepted = tokio::select! {
@@ -326,6 +328,7 @@ impl HostServer {
                     return Err(HandshakeError::OnlyForStore);
                 }
                 refused = workload.distrusted(chain).boxed();
+
                 let peer_identity = peer_identity.as_ref().ok_or(HandshakeError::NoCertificate)?;
                 let caller = Caller {
                     app_id: peer_identity.app_id().to_owned(),
@@ -365,10 +368,12 @@ impl HostServer {
         let Ok(_permit) = Arc::clone(connections).try_acquire_owned() else {
             return self.log(full);
         };
+
         let share = peer_identity.map(|peer_identity| self.apps.take(peer_identity));
         if share.as_ref().is_some_and(Option::is_none) {
             return self.log("the connection limit for one app is reached");
         }
+
         let hosts = Arc::clone(&self);
         let purpose = Arc::new(purpose);
         let answer = move |request| {
@@ -403,6 +408,7 @@ impl HostServer {
                 false
             }
         };
+
         if must_shut_down {
             connection.as_mut().graceful_shutdown();
             tokio::select! {
@@ -476,6 +482,7 @@ impl HostServer {
                 refusal(&error)
             }
         };
+
         let mut answer = Response::new(body::full(Bytes::from(answer.encode_to_vec())));
         *answer.status_mut() = status;
         answer

@@ -95,6 +95,7 @@ impl Listener {
             let why = "nearly all files that this process may open are in use; raise `ulimit -n`";
             return Err(std::io::Error::other(why));
         }
+
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;

@@ -60,6 +60,7 @@ pub fn serve_peers(
             }
         })
     };
+
     let connect = move |socket| {
         let requests = Arc::<RequestCount>::default();
         let stream = TimeoutStream::new(socket, Arc::clone(&requests), Arc::clone(&world));
@@ -118,6 +119,7 @@ fn upgrade(
             return answer;
         }
     };
+
     let upgraded = hyper::upgrade::on(&mut request);
     let serving = async move {
         if let Some(stream) = upgraded.await.ok().and_then(socket) {
@@ -125,6 +127,7 @@ fn upgrade(
         }
     };
     drop(world.spawn("upgraded peer connection", Box::pin(serving)));
+
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));

@@ -15,6 +15,7 @@ pub(super) async fn read_client(socket: &mut TcpStream) -> io::Result<Option<IpA
         if seen == taken {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         match ProxyHeader::parse(&bytes[..seen], ParseConfig::default()) {
             Ok((header, length)) => {
                 let client =

@@ -19,6 +19,7 @@ pub(super) fn replace_bare_error(response: &[u8]) -> Option<Vec<u8>> {
         b"HTTP/1.1 400 " => (&catalogue::MALFORMED_REQUEST, "the request is not valid HTTP"),
         _ => return None,
     };
+
     let (status, rest) = std::str::from_utf8(response).ok()?.split_once(BARE)?;
     let body = Fault::new(entry, message).to_json().to_string();
     let kind = names::JSON;
@@ -41,6 +42,7 @@ mod tests {
         assert!(head.starts_with("HTTP/1.1 431 Too Large\r\n") && head.ends_with("date: d"));
         assert!(head.contains(&format!("content-length: {}\r\n", body.len())), "{text}");
         assert!(body.contains("ERR_HEAD_TOO_LARGE"));
+
         for other in [
             "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
             "HTTP/1.1 400 Bad Request\r\nx-app: 1\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",

@@ -61,6 +61,7 @@ async fn answer(host: Arc<Host>, request: Request<Incoming>) -> Response<Body> {
         }
         _ => (StatusCode::NOT_FOUND, TEXT_TYPE, String::new()),
     };
+
     let mut answer = Response::new(body::full(text));
     *answer.status_mut() = status;
     answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
@@ -98,6 +99,7 @@ async fn scale(
         }
         Err(error) => return (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{error}\n")),
     }
+
     match backlog::signal(host, &app).await {
         Ok(signal) => (StatusCode::OK, names::JSON, serde_json::json!(signal).to_string()),
         Err(fault) => (StatusCode::SERVICE_UNAVAILABLE, TEXT_TYPE, format!("{fault}\n")),

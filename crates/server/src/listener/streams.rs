@@ -86,6 +86,7 @@ impl<'a> Streams<'a> {
         if !self.running.is_empty() {
             multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
         }
+
         let (polled, mut accepted) = NEW_STREAMS.sync_scope(RefCell::default(), || {
             (connection(cx), NEW_STREAMS.with(RefCell::take).light)
         });
@@ -130,6 +131,7 @@ mod tests {
                         sender.send(is_multiplexed()).await.unwrap();
                     });
                 }
+
                 while let Poll::Ready(Some(stream)) = seen.poll_recv(cx) {
                     all.push(stream);
                 }

@@ -254,6 +254,7 @@ impl<S: AsyncWrite + Unpin> TimeoutStream<S> {
         {
             self.refusal = replace_bare_error(bytes);
         }
+
         let refusal = self.refusal.as_mut()?;
         while !refusal.is_empty() {
             match Pin::new(&mut self.socket).poll_write(cx, refusal) {
@@ -302,6 +303,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
         if this.gone_at.is_some() {
             return if this.is_gone(cx) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }
+
         let before = buffer.filled().len();
         let room = buffer.remaining();
         match poll_read_in_budget(&mut this.socket, cx, buffer) {

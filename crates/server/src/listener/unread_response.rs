@@ -61,6 +61,7 @@ pub(super) async fn with_unread_timeout(
         if !progress.is_waiting.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
+
         let polls = progress.polls.load(Ordering::Relaxed);
         if seen.0 != polls {
             seen = (polls, world.mono());
@@ -98,6 +99,7 @@ mod tests {
             pending().await
         })
         .await;
+
         let took = world.mono().0 / 1_000_000;
         assert!((13_600..13_900).contains(&took), "12.7 s of work, 1 s of nothing: {took} ms");
         assert!(ReadProgress::current().is_none());

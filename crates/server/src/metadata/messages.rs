@@ -173,6 +173,7 @@ impl From<pb::GetMetadataResponse> for RuntimeMetadata {
             version: item.version,
             capabilities: item.capabilities,
         };
+
         let named = |name| NamedResource { name };
         Self {
             id: all.id,

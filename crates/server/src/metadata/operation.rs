@@ -23,6 +23,7 @@ pub(super) fn get(host: &Host) -> pb::GetMetadataResponse {
             capabilities: component.capabilities.clone(),
         })
         .collect();
+
     let named = |name: &String| pb::MetadataResiliency { name: name.clone() };
     let mut metadata = pb::GetMetadataResponse {
         id: host.app_id.to_string(),

@@ -39,6 +39,7 @@ impl Bearer {
             .lines()
             .map(str::trim)
             .filter(|audience| !audience.is_empty());
+
         Ok(Self {
             issuer: issuer.to_owned(),
             audiences: more.chain([audience]).map(str::to_owned).collect(),
@@ -82,6 +83,7 @@ impl Bearer {
         if let Some(name) = &self.cookie {
             remove_other_tokens(&mut head.headers, name, &text);
         }
+
         let token = Token::parse(&text).ok_or_else(|| refused("the bearer token is not a JWT"))?;
         let keys = self.keys.keys_for(context, &token.header).await?;
         keys.check(&token, &self.audiences, context.world.host_wall())

@@ -60,6 +60,7 @@ impl ClientCredentials {
             Some("2") => client.with_style(AuthStyle::Basic),
             Some(other) => return Err(SetupError::AuthStyle(other.to_owned())),
         };
+
         Ok(Self {
             url,
             header: header.parse().map_err(|_| SetupError::HeaderName(header.to_owned()))?,
@@ -94,6 +95,7 @@ impl ClientCredentials {
         if let Some(token) = fresh() {
             return Some(token);
         }
+
         let _fetching = match self.fetching.try_lock() {
             Ok(fetching) => fetching,
             Err(_) => match usable() {
@@ -105,6 +107,7 @@ impl ClientCredentials {
         if let Some(token) = fresh() {
             return Some(token);
         }
+
         match self.fetch_token(context).await {
             Ok(token) => {
                 let token = Arc::new(token);
@@ -130,6 +133,7 @@ impl ClientCredentials {
         let value = HeaderValue::try_from(format!("{} {}", granted.scheme, granted.value));
         let mut value = value.map_err(|_| ProviderError::UnusableToken)?;
         value.set_sensitive(true);
+
         let lifetime = granted.lifetime;
         Ok(Token {
             value,

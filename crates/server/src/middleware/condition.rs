@@ -36,6 +36,7 @@ impl RequestCondition {
                 .and_modify(|joined| joined.extend([",", &value]))
                 .or_insert_with(|| value.into_owned());
         }
+
         let request = json!({
             "method": head.method.as_str(),
             "path": decoded_path(head),

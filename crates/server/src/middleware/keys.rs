@@ -74,6 +74,7 @@ impl Keys {
         );
         let jwks_url =
             settings.text("jwksURL").map(ServiceUrl::parse).transpose().map_err(SetupError::Url)?;
+
         // With `jwksURL`, the issuer need not be a URL.
         let discovery = match &jwks_url {
             Some(jwks_url) => jwks_url.clone(),
@@ -85,6 +86,7 @@ impl Keys {
         {
             return Err(SetupError::IssuerOfTenants(TENANT));
         }
+
         Ok(Self {
             issuer: issuer.to_owned(),
             url: jwks_url,
@@ -112,6 +114,7 @@ impl Keys {
                 is_over(cached.unknown_key_at, REFETCH_AFTER)
             }
         };
+
         let mut cached = self.cached.load_full();
         if is_due(&cached) {
             // One request fetches. The others continue with a matching cached key, or wait if there is none.
@@ -120,6 +123,7 @@ impl Keys {
                 Err(_) => self.fetching.lock().await,
                 Ok(fetching) => fetching,
             };
+
             // Another request may have fetched them while this one waited for the lock.
             cached = self.cached.load_full();
             if is_due(&cached) {
@@ -134,6 +138,7 @@ impl Keys {
             }
             drop(fetching);
         }
+
         if cached.failed && !cached.has_key_for(header) {
             let message = "the keys of the token's issuer cannot be fetched";
             return Err(Fault::new(&catalogue::MIDDLEWARE_PROVIDER, message));
@@ -168,6 +173,7 @@ impl Keys {
                 ServiceUrl::parse(&configuration.jwks_uri).map_err(ProviderError::KeysUrl)?
             }
         };
+
         let set: JwkSetBody = document(context, &keys_url).await?;
         let keys = set.keys.iter().take(KEYS_MAX).filter_map(SigningKey::read).collect();
         Ok(CachedKeys { issuer, keys, ..CachedKeys::default() })

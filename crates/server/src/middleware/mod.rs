@@ -126,6 +126,7 @@ impl Middleware {
             "middleware.http.routerchecker" => Self::RouterChecker(RouterChecker::new(settings)?),
             other => return Err(SetupError::UnknownType(other.to_owned())),
         };
+
         let looked_up = looked_up.borrow();
         let known = |name: &str| looked_up.iter().any(|entry| entry.eq_ignore_ascii_case(name));
         // Reject likely typos: a filter or limit that is silently ignored would let requests through.

@@ -20,6 +20,7 @@ impl RouterAlias {
             // The older form: an entry for each route.
             None => settings.0.iter().map(|(from, to)| (from.clone(), to.clone().into())).collect(),
         };
+
         let mut router = Router::new();
         let routes: Vec<(String, Value)> = routes;
         for (from, to) in routes {

@@ -44,6 +44,7 @@ impl SigningKey {
         if text("use").is_some_and(|usage| usage != "sig") {
             return None;
         }
+
         let material = if jwk["crv"] == "P-521" {
             Material::P521(p521_point(jwk)?)
         } else {

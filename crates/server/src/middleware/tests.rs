@@ -109,6 +109,7 @@ async fn patterns_and_conditions_filter_requests() {
                 && !request.path.contains('/admin') && request.query.page == '2'";
     let condition = one("cel", &[("rule", rule)]);
     assert_eq!(status(&condition, "", head("GET", "/list?page=2")).await, 0);
+
     for (method, uri) in [
         ("POST", "/list?page=2"),
         ("GET", "/%61dmin?page=2"),

@@ -132,6 +132,7 @@ impl TokenClient {
                 _ => state.styles.clone(),
             }
         };
+
         let mut reasons = Vec::new();
         for style in styles {
             let (headers, form) = self.request(style);
@@ -146,6 +147,7 @@ impl TokenClient {
                 let provider_pause = retry_after(response.headers(), world.wall());
                 return Err(self.fail(world, TokenError::Busy(status), provider_pause));
             }
+
             let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
             if status.is_success()
                 && let Some(token) = token_in(&body, world.wall())
@@ -187,6 +189,7 @@ impl TokenClient {
             let form = format!("{}&client_id={id}&client_secret={secret}", self.form);
             return (headers, form.into());
         }
+
         let login = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
         // Cannot fail: Base64 is a valid header value.
         if let Ok(mut login) = HeaderValue::try_from(login) {

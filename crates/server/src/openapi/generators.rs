@@ -20,6 +20,7 @@ pub(super) fn adapt(document: &mut Value) {
     for response in children(&mut document["components"]["responses"]) {
         adapt_response(response, &mut schemas);
     }
+
     for operation in children(&mut document["paths"]).flat_map(children) {
         for parameter in children_at(operation, "parameters") {
             simplify(&mut parameter["schema"]);
@@ -119,6 +120,7 @@ fn simplify(schema: &mut Value) {
     for keyword in ["properties", "prefixItems", "allOf", "anyOf", "oneOf"] {
         children_at(schema, keyword).for_each(simplify);
     }
+
     let Some(keywords) = schema.as_object_mut() else { return };
     let alternatives = keywords.get("anyOf").and_then(Value::as_array);
     if alternatives.is_some_and(|choices| choices.iter().any(is_anything)) {
@@ -137,6 +139,7 @@ fn join_constants(keywords: &mut Map<String, Value>) {
     if !choices.iter().all(|choice| choice["const"].is_string()) {
         return;
     }
+
     let texts = |keyword: &str| -> Value {
         choices.iter().map(|choice| choice[keyword].as_str().unwrap_or_default()).collect()
     };
@@ -218,6 +221,7 @@ mod tests {
             "role": { "oneOf": [{ "const": "read", "description": "Reads." }] },
         }});
         simplify(&mut schema);
+
         let expected = json!({ "additionalProperties": false, "properties": {
             "default": { "items": {} },
             "flag": { "default": true },
@@ -264,6 +268,7 @@ mod tests {
             "Longer": { "required": ["a_b"], "properties": { "aB": {}, "a_b": {} } },
             "Other": { "required": ["c"], "properties": { "c": {} } },
         });
+
         for (name, keyword, usual) in [
             ("Clashing", "oneOf", ERROR_COPY),
             ("Longer", "anyOf", "Error"),

@@ -58,6 +58,7 @@ pub fn of(blocks: &Blocks) -> Value {
         paths: Map::new(),
         block: "",
     };
+
     let error =
         json!({ names::JSON: { "schema": document.responses.subschema_for::<ErrorBody>() } });
     let mut shared = json!({
@@ -76,6 +77,7 @@ pub fn of(blocks: &Blocks) -> Value {
             .flatten()
             .for_each(|route| (route.document)(route, &mut document));
     }
+
     let token = |name| json!({ "type": "apiKey", "in": "header", "name": name });
     let mut whole = json!({
         "openapi": "3.1.0",
@@ -115,6 +117,7 @@ impl Document {
         parameters.extend(O::HEADERS.iter().map(header));
         let mut responses = Responses { generator: &mut self.responses, all: Map::new() };
         O::Answer::document(&mut responses);
+
         let mut operation = json!({ "responses": responses.all });
         if !O::MEDIA_TYPE.is_empty() {
             let schema = self.requests.subschema_for::<O::Json<'static>>();
@@ -122,6 +125,7 @@ impl Document {
                 if O::MEDIA_TYPE == names::JSON { json!({ "schema": schema }) } else { json!({}) };
             operation["requestBody"] = json!({ "content": { O::MEDIA_TYPE: body } });
         }
+
         self.complete(route, O::DESCRIPTION, &mut operation);
         self.insert(route, route.path, route.name, &parameters, &operation);
         if let Some((shorter, _)) =
@@ -137,11 +141,13 @@ impl Document {
         for version in route.versions.iter().skip(1) {
             text.push_str(&format!(" Also served under `/{version}`."));
         }
+
         let (summary, rest) = text.split_once(". ").unwrap_or((&text, ""));
         operation["summary"] = summary.trim_end_matches('.').into();
         if !rest.is_empty() {
             operation["description"] = rest.into();
         }
+
         operation["tags"] = json!([self.block]);
         operation["x-access"] = format!("{:?}", route.access).to_lowercase().into();
         match route.access {
@@ -151,6 +157,7 @@ impl Document {
             }
             Access::Read | Access::App => {}
         }
+
         let response_name = format!("{}.500", self.block);
         for (status, name) in
             [("401", "Unauthorized"), ("4XX", "Error"), ("500", &response_name), ("5XX", "Error")]
@@ -177,6 +184,7 @@ impl Document {
             }
             parameter
         });
+
         let parameters: Vec<Value> = parameters.chain(query.iter().cloned()).collect();
         let path = format!(
             "/{}/{}",

@@ -17,6 +17,7 @@ pub(crate) fn preflight(allowed: &[String], parts: &Parts) -> Option<Reply> {
     allowed_origin(allowed, &parts.headers)?;
     let mut reply = empty();
     *reply.status_mut() = StatusCode::OK;
+
     let headers = reply.headers_mut();
     allow_origin(allowed, parts, headers);
     let methods = HeaderValue::from_static("HEAD, GET, POST, PUT, PATCH, DELETE");
@@ -85,6 +86,7 @@ mod tests {
         let before = own.clone();
         allow_origin(&allowed, &parts, &mut own);
         assert_eq!(own, before);
+
         for (allowed, expected) in [(&allowed[..], true), (&[], false)] {
             let mut none = HeaderMap::new();
             allow_origin(allowed, &parts, &mut none);

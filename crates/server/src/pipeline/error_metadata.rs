@@ -19,6 +19,7 @@ pub(crate) fn with_metadata_first(answer: Response<Body>) -> Response<Body> {
     if !headers.contains_key(Status::GRPC_STATUS) || !headers.keys().any(is_metadata) {
         return answer;
     }
+
     let (mut head, _) = answer.into_parts();
     let mut trailers = head.headers.clone();
     trailers.remove(http::header::CONTENT_TYPE);
@@ -40,6 +41,7 @@ async fn the_metadata_of_an_error_is_in_headers_and_trailers() {
     let (head, body) = with_metadata_first(status.into_http()).into_parts();
     assert_eq!(head.headers["metadata.statuscode"], "404");
     assert!(!head.headers.contains_key("grpc-status"));
+
     let trailers = body.collect().await.unwrap().trailers().cloned().unwrap();
     for (name, value) in
         [("grpc-status", "13"), ("grpc-message", "refused"), ("metadata.statuscode", "404")]

@@ -114,6 +114,7 @@ impl GrpcRouter {
         if let Some(reflect) = reflection(service) {
             return reflect(request).await;
         }
+
         match service {
             _ if self.host.blocks.methods.services.contains(service) => self.api(request).await,
             HEALTH_SERVICE => served(self.health.clone().call(request).await),
@@ -130,12 +131,14 @@ impl GrpcRouter {
         };
         let mut call = self.call(request.headers());
         call.method = Some((path, rpc));
+
         // gRPC has no methods that are known to be safe, so reads are told by their names.
         if let Some(AdminAudit(record)) = AdminAudit::of(&self.host, request.headers())
             && !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
         {
             record(&self.host, rpc.name, format!("gRPC {path}")).await;
         }
+
         // The idempotency key of a call of another app is checked where that app runs.
         let answer = if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
             let serve = |request| (rpc.serve)(call, request);
@@ -144,6 +147,7 @@ impl GrpcRouter {
         } else {
             (rpc.serve)(call, request).await
         };
+
         // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code.
         if answer.headers().get("grpc-status").is_some_and(|status| status == OUT_OF_RANGE) {
             let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);

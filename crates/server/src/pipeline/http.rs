@@ -62,6 +62,7 @@ async fn serve(
     if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
         return answer;
     }
+
     let components = host.components.load();
     let pipeline_result = match components.http_pipeline.as_ref() {
         None => Ok(()),
@@ -69,6 +70,7 @@ async fn serve(
             Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts)).await
         }
     };
+
     let request_bytes = body.size_hint().exact();
     let trace =
         Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
@@ -92,6 +94,7 @@ async fn serve(
         content: OnceLock::new(),
         span_name: OnceLock::new(),
     };
+
     // The public port needs no token.
     let needs_no_token = surface == Surface::Public || matched.is_probe();
     let mut reply = if !has_one_host(&parts) {
@@ -105,17 +108,20 @@ async fn serve(
     } else {
         unauthorized()
     };
+
     if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
         match held(&host.settings.body_memory, whole) {
             Ok(content) => *reply.body_mut() = body::full(content),
             Err(fault) => reply = fault.into_reply(),
         }
     }
+
     if parts.method == Method::HEAD {
         *reply.body_mut() = body::empty();
     }
     allow_origin(&host.settings.allowed_origins, &parts, reply.headers_mut());
     trace.answer(reply.headers_mut());
+
     let took = started.elapsed(&*host.world);
     let code = reply.extensions_mut().remove::<ErrorCode>().map(|ErrorCode(code)| code);
     let served = Served {
@@ -185,6 +191,7 @@ fn permitted<'a>(lists: &ApiAccess, surface: Surface, matched: Option<Matched<'a
             Matched::without_path(&calls::NOT_FOUND)
         };
     }
+
     let is_served = |api: &str, version: &str| lists.permits(api, version, ApiProtocol::Http);
     if matched.is_probe() || is_served(matched.api, matched.version) {
         matched
@@ -230,6 +237,7 @@ pub(crate) fn handle_from(
     if !has_key(&host, request.headers()) || !is_for_runtime() {
         return Either::Left(serve(client, host, surface, request));
     }
+
     let serving: BoxFuture<'static, Reply> = Box::pin(async move {
         let task_host = Arc::clone(&host);
         let serve_boxed = |request| -> BoxFuture<'static, Reply> {

@@ -62,6 +62,7 @@ impl ComponentPolicy {
         if self.breaker()?.status(host.world.mono()).forced.is_some() {
             return None;
         }
+
         let mut shards = self.shards.lock();
         let shard_policy = shards.entry(shard.to_owned()).or_insert_with(|| {
             let breaker = self

@@ -74,6 +74,7 @@ async fn apply_verb(
             return Err(Fault::new(&catalogue::POLICY_VERB, message));
         }
     };
+
     if !has_part {
         let part = match &**verb {
             "stop-faults" => "faults",
@@ -121,6 +122,7 @@ async fn find(x: &Exchange<'_>, target: &str) -> Result<TargetPolicy, Fault> {
     {
         return Ok(TargetPolicy::Component(policy.breaker().cloned()));
     }
+
     match calls::policy(x.host, target, x.deadline).await {
         Ok(Some(policy)) => Ok(TargetPolicy::Calls(policy)),
         Ok(None) => Err(none(format!("no policy of this app applies to {target:?}"))),
@@ -163,6 +165,7 @@ impl TargetPolicy {
             let mut all = vec![(Box::from(ALL), common.clone())];
             all.extend(by_operation.iter().flat_map(|breakers| breakers.all()));
             all.truncate(BREAKERS_MAX);
+
             let forced = match common.status(now).forced {
                 None => "auto",
                 Some(Forced::Open) => "open",
@@ -173,6 +176,7 @@ impl TargetPolicy {
                 all.iter().map(|(operation, breaker)| breaker_status(operation, breaker, now));
             BreakersStatus { forced: forced.to_owned(), operations: operations.collect() }
         });
+
         let faults = self.calls().and_then(|calls| calls.options().faults.as_ref()).map(|faults| {
             let done = faults.totals();
             FaultsStatus {
@@ -185,6 +189,7 @@ impl TargetPolicy {
                 slowed: done.paced,
             }
         });
+
         let cache = self.calls().and_then(|calls| calls.options().cache.as_ref());
         let cache = cache.map(|cache| CacheStatus { addresses: cache.len() });
         PolicyStatus { target: target.to_owned(), breakers, faults, cache }

@@ -73,6 +73,7 @@ pub fn most_urgent(mut problems: Vec<ListedProblem>) -> Vec<ListedProblem> {
     for problem in problems {
         by_kind.entry((problem.app.clone(), problem.kind.clone())).or_default().push(problem);
     }
+
     let shortened = |((app, kind), mut of_kind): ((String, String), Vec<ListedProblem>)| {
         if of_kind.len() > OF_KIND_MAX + 1 {
             let first = &of_kind[OF_KIND_MAX];

@@ -45,6 +45,7 @@ async fn all(host: &Arc<Host>) -> ProblemList {
     problems.extend(of_process(host));
     let more = lists.iter().map(|list| list.more).sum();
     problems.extend(lists.into_iter().flat_map(|list| list.problems));
+
     // One that is silent is a problem already.
     for (node, why) in missing.into_iter().filter(|(node, _)| !node.is_silent()) {
         let apps = node.app_names().collect::<Vec<_>>().join(", ");

@@ -45,6 +45,7 @@ pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> 
         names.push(block.describe().name);
         readings.push(within(&*host.world, deadline, diagnostics.stored_problems(host, apps)));
     }
+
     let mut problems = Vec::new();
     let mut unchecked = Vec::new();
     let mut cause = String::new();
@@ -59,6 +60,7 @@ pub(super) async fn stored(host: &Arc<Host>, apps: &Apps) -> Vec<ListedProblem> 
         };
         unchecked.push(name);
     }
+
     if !unchecked.is_empty() {
         let what = format!("these blocks were not checked: {}", unchecked.join(", "));
         problems.push(
@@ -81,6 +83,7 @@ pub(super) fn listed(mut problems: Vec<ListedProblem>, more: usize) -> ProblemLi
             problem.what.clone(),
         )
     });
+
     let mut seen = BTreeSet::new();
     problems.retain(|problem| seen.insert((problem.app.clone(), problem.what.clone())));
     let more = more + problems.len().saturating_sub(LISTED_MAX);

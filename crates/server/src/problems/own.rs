@@ -55,11 +55,13 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
     {
         problems.extend(pipeline.iter().flat_map(|pipeline| pipeline.problems(&app, place)));
     }
+
     for ((type_name, name), why) in &components.left_out {
         let what = format!("the component {name} ({type_name}) is left out");
         let problem = ListedProblem::new(Severity::Warning, "component-left-out", &app, what);
         problems.push(problem.cause(why).next("outrigger doctor").about("target", name));
     }
+
     for node in other_processes(host).into_iter().filter(|node| node.is_silent()) {
         let apps = node.app_names().collect::<Vec<_>>().join(", ");
         let what = format!("process {} ({apps}) is silent", node.instance.pid);
@@ -75,6 +77,7 @@ pub(crate) fn own_problems(host: &Host) -> Vec<ListedProblem> {
                 "it sends no heartbeats: it is stopped, its host is away, or the machine is too busy",
             ),
         };
+
         let problem = ListedProblem::new(severity, "silent-process", "", what)
             .since(Wall(since))
             .cause(cause)
@@ -90,6 +93,7 @@ fn wrong_clock(host: &Host) -> Option<ListedProblem> {
     if host_time.distance(store) <= CLOCK_ERROR_MAX {
         return None;
     }
+
     let side = if host_time > store { "ahead of" } else { "behind" };
     let what = format!(
         "the clock of the host {} is {:.0} s {side} the store's time",

@@ -54,6 +54,7 @@ pub async fn forward(
     others.retain(|node| {
         (is_for_any_app || node.has_app(&app)) && process.is_none_or(|id| node.instance.id == id)
     });
+
     let is_this_process = |id| {
         host.registry
             .get()
@@ -63,6 +64,7 @@ pub async fn forward(
         return serve_forwarded(&local, request).await;
     }
     others.sort_by_key(RegisteredNode::is_silent);
+
     let mut why = "none is running".to_owned();
     for node in &others {
         let sent = tokio::select! {
@@ -136,6 +138,7 @@ pub async fn gather<O: Operation, T: DeserializeOwned>(
             }
         }
     };
+
     let nodes = other_processes(host);
     let results = join_all(nodes.iter().cloned().map(ask)).await;
     let mut answers = Vec::new();

@@ -48,6 +48,7 @@ async fn get(
         instances
             .extend(node.apps.iter().filter(|app| matches(app)).map(|app| instance(node, app)));
     }
+
     let hosts = || x.host.registry.get().map(|view| (view.hosts)()).unwrap_or_default();
     let hosts = app.is_empty().then(|| hosts().iter().map(host).collect());
     Ok(Json(RegistryListing { revision, instances, hosts }))
@@ -72,6 +73,7 @@ fn instance(node: &RegisteredNode, app: &App) -> AppInstance {
         _ if !profile.unready.is_empty() => "partly-ready",
         _ => "ready",
     };
+
     let non_empty = |word: &String| (!word.is_empty()).then(|| word.clone());
     AppInstance {
         app_id: app.id.clone(),

@@ -22,6 +22,7 @@ pub(super) async fn read(
             async { drop(changes.wait_for(|revision| *revision != seen).await.map(drop)) };
         let _ = within(&*host.world, until, changed).await;
     }
+
     // Read the revision first: a change in between is then reported twice, not missed.
     let revision = *changes.borrow_and_update();
     Ok((revision, (view.read)()))

@@ -40,6 +40,7 @@ pub fn unfinished_upgrade(mut runtimes: Vec<ListedRuntime>) -> Option<ListedProb
     if runtimes.len() > NAMED_MAX {
         named.push(format!("and {} more", runtimes.len() - NAMED_MAX));
     }
+
     // Every new runtime reports this. The list keeps one report, provided that this text is the same in all.
     let what = format!("the upgrade to {newest} is unfinished");
     // The remedy comes first, because a long cause is cut.
@@ -94,6 +95,7 @@ mod tests {
         let app = App { id: "shop".to_owned(), namespace: "live".to_owned(), ..App::default() };
         let mut all = runtimes(&["0.5.0"]);
         all.push(ListedRuntime::new(&old, &[app]));
+
         let problem = unfinished_upgrade(all).unwrap();
         assert_eq!(problem.severity, Severity::Warning);
         assert_eq!(problem.what, "the upgrade to 0.5.0 is unfinished");

@@ -352,6 +352,7 @@ fn from_binary_header(value: &HeaderValue) -> Option<TraceContext> {
     let [0, 0, trace @ .., 2, options] = bytes.as_slice() else { return None };
     let (trace_id, rest) = trace.split_at_checked(16)?;
     let (1, span_id) = (*rest.first()?, rest.get(1..)?) else { return None };
+
     let trace_id = u128::from_be_bytes(trace_id.try_into().ok()?);
     let span_id = u64::from_be_bytes(span_id.try_into().ok()?);
     (trace_id != 0 && span_id != 0).then_some(TraceContext {
@@ -382,6 +383,7 @@ mod tests {
         let trace = Trace::from_headers(&*world, &given, 0.0);
         assert_eq!(trace.parent, Some(0x00f0_67aa_0ba9_02b7));
         assert!(trace.context.sampled && trace.context.span_id != 0x00f0_67aa_0ba9_02b7);
+
         let mut next = HeaderMap::new();
         trace.write(&mut next, false);
         assert_eq!(next[names::TRACEPARENT], PARENT, "a span that is not exported leaves a gap");
@@ -432,6 +434,7 @@ mod tests {
         let trace = Trace::from_headers(&*world, &headers(&[("grpc-trace-bin", &encoded)]), 0.0);
         assert_eq!(trace.parent, Some(0x0f0f_0f0f_0f0f_0f0f));
         assert_eq!(trace.context.trace_id, u128::from_be_bytes([0x4b; 16]));
+
         let mut next = headers(&[("traceparent", PARENT)]);
         super::add_binary(&mut next);
         next.remove("traceparent");

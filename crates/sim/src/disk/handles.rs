@@ -269,6 +269,7 @@ impl Inner {
                 return Ok(());
             }
         };
+
         let survivors = Survivors::Random { seed: draw(&mut self.stream) };
         let outcome = SyncOutcome::Forgotten { survivors, reverted };
         self.step(Operation::Sync { file, outcome: Some(outcome) });
@@ -342,6 +343,7 @@ impl DiskFile for SimFile {
         if at.checked_add(buffer.len() as u64).is_none_or(|end| end > content.length) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         content.read(buffer, at);
         if fault == Some(IoFault::Flips) && !buffer.is_empty() {
             let number = draw(&mut inner.stream);
@@ -360,6 +362,7 @@ impl DiskFile for SimFile {
             fits = fits.min(after);
             error = Some(io::Error::other("simulated: the write stopped"));
         }
+
         while inner.state.content(self.id).missing_bytes(fits, at) > inner.free_bytes() {
             fits = fits.saturating_sub(super::PAGE_BYTES);
             error = Some(io::ErrorKind::StorageFull.into());

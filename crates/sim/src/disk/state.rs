@@ -90,6 +90,7 @@ impl DiskState {
         if bytes.is_empty() {
             return;
         }
+
         let change = self.change();
         let Some(file) = self.files.get_mut(&file) else { return };
         let end = at + bytes.len() as u64;
@@ -150,6 +151,7 @@ impl DiskState {
                 naming.apply(&mut names);
             }
         }
+
         let named: BTreeSet<FileId> = names.values().copied().collect();
         let mut files = BTreeMap::new();
         for file in named {
@@ -157,6 +159,7 @@ impl DiskState {
                 self.files.get(&file).map(|f| f.survive(&order, &mut picker)).unwrap_or_default();
             files.insert(file, File { current: durable.clone(), durable, pending: Vec::new() });
         }
+
         Self {
             files,
             durable_names: names.clone(),

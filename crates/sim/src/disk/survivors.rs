@@ -55,6 +55,7 @@ impl SurvivorPicker {
             | Survivors::Random { seed } => seed,
             _ => 0,
         };
+
         let by_pages = draw(&mut stream).is_multiple_of(2);
         let survival_rate = match survivors {
             Survivors::Random { .. } => 16 + draw(&mut stream) % 225,

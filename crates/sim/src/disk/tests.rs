@@ -48,6 +48,7 @@ fn names_last_only_after_the_folder_is_synced() {
     assert_eq!(names(Survivors::Only(0)), ["a", "b"]);
     assert_eq!(names(Survivors::Only(1)), ["c"]);
     assert_eq!(names(Survivors::Everything), ["b", "c"]);
+
     disk.remove("c").unwrap();
     assert_eq!(names(Survivors::Without(2)), ["b", "c"]);
     disk.sync_folder().unwrap();
@@ -137,6 +138,7 @@ fn a_sync_fails_lies_and_forgets() {
     file.sync().unwrap();
     assert_eq!(disk.bytes("a"), Some(vec![2; 2_000]), "reads still see it");
     assert_eq!(disk.now().pending(), 0, "nothing is left to sync");
+
     let mut lost = false;
     for seed in 0..16 {
         let disk = disk.kill();
@@ -186,6 +188,7 @@ fn faults_hit_the_planned_operation() {
     file.write_at(&[2; 8], 0).unwrap();
     file.write_at(&[3; 8], 0).unwrap_err();
     assert_eq!(disk.bytes("a").unwrap()[..8], [3, 3, 3, 2, 2, 2, 2, 2]);
+
     disk.plan(Kind::Read, 0, IoFault::Fails);
     let mut buffer = [0; 8];
     file.read_at(&mut buffer, 0).unwrap_err();

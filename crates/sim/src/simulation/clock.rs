@@ -73,6 +73,7 @@ mod tests {
                 assert!(clock.mono(when).0 <= at.0 + 3, "{drift_ppm} {ahead}");
             }
         }
+
         let wall = clock.wall(5);
         clock.jump_wall(-3_600_000);
         assert_eq!(clock.wall(5).0, wall.0 - 3_600_000);

@@ -175,6 +175,7 @@ impl Executor {
             state.now = at;
             state.steps_at_once = 0;
         }
+
         match event {
             Event::Wake(waker) => {
                 drop(state);
@@ -275,6 +276,7 @@ impl State {
             let now = self.now;
             let Some(task) = self.tasks.get_mut(&id) else { continue };
             let Some(future) = task.future.take() else { continue };
+
             self.trace.step(now, id);
             self.steps_at_once += 1;
             assert!(
@@ -299,6 +301,7 @@ impl State {
             self.note_of(from, &text);
             return false;
         }
+
         let place = &mut self.nodes[to];
         if place.paused {
             place.inbox.push(Arc::clone(delivery));

@@ -212,6 +212,7 @@ impl Future for Sleep {
             self.stop();
             return Poll::Ready(());
         }
+
         // The clock's rate may have changed since the last poll.
         let when = clock.when(self.until);
         let is_current = self.timer.is_some_and(|(at, _)| at == when);

@@ -48,6 +48,7 @@ fn a_paused_node_catches_up_and_a_killed_one_does_not() {
     tick(&b, "b", &log);
     run.run_for(SECOND + SECOND / 2);
     assert_eq!(log.take().len(), 2);
+
     a.pause();
     let sender = b.process();
     let receiver_log = log.clone();
@@ -57,6 +58,7 @@ fn a_paused_node_catches_up_and_a_killed_one_does_not() {
     });
     run.run_for(3 * SECOND);
     assert_eq!(names(&log), ["b", "b", "b"]);
+
     a.resume();
     run.run_for(Duration::ZERO);
     let mut late = log.take();
@@ -68,6 +70,7 @@ fn a_paused_node_catches_up_and_a_killed_one_does_not() {
     run.run_for(2 * SECOND);
     assert_eq!(names(&log), ["b", "b"]);
     assert!(!dead.runs() && !a.is_up());
+
     a.start();
     tick(&a, "a", &log);
     drop(dead.spawn("late", Box::pin(async { panic!("a process that has ended starts nothing") })));
@@ -85,6 +88,7 @@ fn timers_follow_clocks_that_drift_and_jump() {
     let right = run.node("right");
     tick(&fast, "fast", &log);
     run.run_for(SECOND / 2);
+
     // While the timer runs: its remainder passes in half the time.
     fast.set_drift(1_000_000);
     run.run_for(SECOND / 4 - Duration::from_nanos(1));
@@ -115,6 +119,7 @@ fn links_are_cut_one_way_and_lose_duplicate_and_reorder() {
     run.run_for(SECOND);
     assert_eq!(names(&log), ["back"]);
     run.network().reconnect(&a, &b);
+
     // A message in flight when the link is cut is lost as well.
     send(&a, &b, "there");
     run.network().cut(&a, &b);
@@ -132,6 +137,7 @@ fn links_are_cut_one_way_and_lose_duplicate_and_reorder() {
     let mut each = arrived.clone();
     each.sort();
     assert_ne!(arrived, each, "some overtake others");
+
     each.dedup();
     assert!((650..750).contains(&each.len()), "{} of 1,000 arrived", each.len());
     assert!((150..270).contains(&(arrived.len() - each.len())), "{} twice", arrived.len());
@@ -145,6 +151,7 @@ fn chatter(seed: u64, draw_one_more: bool) -> (u64, String) {
         run.stream("something else").draw();
     }
     run.network().set_quality(LinkQuality { loss: 100, duplication: 100, ..LinkQuality::RELIABLE });
+
     let nodes: Vec<Node> = ["a", "b", "c"].iter().map(|name| run.node(name)).collect();
     for node in &nodes {
         let world = node.process();

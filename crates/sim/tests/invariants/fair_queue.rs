@@ -45,6 +45,7 @@ impl FairQueue {
             let owner = format!("{}/{:x}", member.name, member.draw() >> 40);
             let request = LockRequest::exclusive("r", &owner, self.ttl);
             locked(&self.waiters).insert(owner.clone(), Arc::clone(&member.process));
+
             let taken = locks.acquire(&request, member.within(10_000 * MILLI)).await;
             locked(&self.waiters).remove(&owner);
             match taken {
@@ -98,6 +99,7 @@ impl Invariant for FairQueue {
                 let Some(at) = before.iter().position(|owner| *owner == holder.owner) else {
                     continue;
                 };
+
                 let waits = |owner: &&String| {
                     let alive = locked(&self.waiters).get(*owner).is_some_and(|own| own.runs());
                     alive && status.waiting.contains(owner)
@@ -108,6 +110,7 @@ impl Invariant for FairQueue {
                 }
                 observer.seen("a hand-over in order");
             }
+
             if status.waiting.len() >= 3 {
                 observer.seen("a line of three");
             }

@@ -37,17 +37,20 @@ pub(crate) fn begin(cluster: &Cluster, swarm: &Swarm, start: &Arc<dyn Fn(&Node) 
         network: cluster.run.network(),
         start: Arc::clone(start),
     };
+
     let begin = |name, on: bool, fault: fn(Injector) -> BoxFuture<'static, ()>| {
         if on {
             drop(cluster.faults.process().spawn(name, fault(injector(name))));
         }
     };
     cluster.run.network().set_quality(swarm.quality);
+
     let mut random = cluster.run.stream("drift");
     for node in cluster.environment.nodes.iter().filter(|_| swarm.drift_ppm > 0) {
         let ppm = i64::try_from(random.below(2 * swarm.drift_ppm)).unwrap_or(0);
         node.set_drift(ppm.saturating_sub_unsigned(swarm.drift_ppm));
     }
+
     begin("pauses", swarm.pauses, |injector| Box::pin(pauses(injector)));
     begin("kills", swarm.kills, |injector| Box::pin(kills(injector)));
     begin("holder kills", swarm.holder_kills, |injector| Box::pin(holder_kills(injector)));

@@ -57,6 +57,7 @@ impl<const FENCED: bool> Writes<FENCED> {
             });
             Ok(true)
         };
+
         let written = member.space.transact(member.within(2_000 * MILLI), body).await;
         match written {
             Ok((true, committed)) => {
@@ -136,6 +137,7 @@ impl<const FENCED: bool> Invariant for Writes<FENCED> {
                     observer.broken(format!("{token} has written at {at}, after {newest} held"));
                 }
             }
+
             match page.entries.last() {
                 Some(last) if page.more => range = range.after(&last.key),
                 _ => return,

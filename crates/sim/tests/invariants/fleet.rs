@@ -106,6 +106,7 @@ impl Fleet {
                 locked(&self.working).remove(&joining.member);
                 continue;
             }
+
             let runs = running.iter().map(|(slot, epoch)| Running { slot: *slot, epoch: *epoch });
             joining.running = runs.collect();
             let wait = joining.lifetime / 3;
@@ -122,6 +123,7 @@ impl Fleet {
                         let deadline = member.within(1_000 * MILLI);
                         let _released = groups.release("g", session, &some, deadline).await;
                     }
+
                     if self.behaviour == Behaviour::ChangesName && !orders.drain.is_empty() {
                         let deadline = member.within(1_000 * MILLI);
                         let _left = groups.leave("g", session, deadline).await;
@@ -209,6 +211,7 @@ impl Fleet {
             };
             let same = revision == status.revision;
             revision = status.revision;
+
             let owners = status
                 .slots
                 .iter()
@@ -220,6 +223,7 @@ impl Fleet {
                 last.clone_from(&owners);
                 given.clear();
             }
+
             for (slot, owner) in &owners {
                 if last.get(slot).is_none_or(|last| last.1 != owner.1) {
                     *given.entry(*slot).or_default() += 1;

@@ -57,6 +57,7 @@ impl Deaths {
         let holder = status.holders.first()?;
         let node = observer.environment.nodes.iter().find(|node| node.name() == holder.owner)?;
         node.kill();
+
         let deadline = observer.within(self.ttl + SLACK + self.skew);
         while !observer.is_over(deadline) {
             let now = locks.status("r", 10).await.ok()?;
@@ -110,6 +111,7 @@ impl Invariant for Deaths {
         while !*locked(&self.healed) {
             observer.sleep_between(POLL_INTERVAL, POLL_INTERVAL).await;
         }
+
         // Wait until no deadline from a wrong clock is left.
         observer.sleep_between(HEALED_AFTER, HEALED_AFTER).await;
         let locks = Locks::new(observer.space.clone(), "locks");

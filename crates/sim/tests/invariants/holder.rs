@@ -105,6 +105,7 @@ impl Holder {
             reserve_bytes: Some(16 * 1024),
             ..Options::default()
         };
+
         let world: Arc<dyn World> = Arc::clone(process) as _;
         let opened = Local::open_with_driver(Arc::new(disk), world, options);
         let (engine, driver) = opened.unwrap_or_else(|error| panic!("cannot be opened: {error}"));
@@ -125,6 +126,7 @@ impl Holder {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
                 result = result => return result,
@@ -270,6 +272,7 @@ async fn serve(process: Arc<Process>, mut driver: Driver, wake: Arc<Notify>) {
             }
             continue;
         };
+
         process.sleep(PACE).await;
         batch.write();
         process.sleep(PACE).await;

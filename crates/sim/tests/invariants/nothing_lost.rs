@@ -108,6 +108,7 @@ impl Invariant for Notes {
                 _ => break,
             }
         }
+
         let count = snapshot.get(COUNT).await.ok().flatten();
         let count = count.and_then(|value| value.bytes[..].try_into().ok().map(u64::from_le_bytes));
         if count.unwrap_or(0) != stored.len() as u64 {

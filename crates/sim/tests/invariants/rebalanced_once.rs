@@ -56,6 +56,7 @@ impl<const GOOD: bool> Invariant for Settled<GOOD> {
             if self.0.present().is_empty() {
                 self.0.toggle(0);
             }
+
             change = self.0.wait_until_stable(&observer, &change.after).await;
             if change.settled_in > ROUND {
                 return observer

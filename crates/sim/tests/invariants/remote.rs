@@ -174,6 +174,7 @@ impl KeySpace for Remote {
                 response
             })
         });
+
         Box::pin(async move {
             let lost = || CommitError::Unknown("the holder does not answer".to_owned());
             self.0.call("commit", work).await.ok_or_else(lost)?
@@ -296,6 +297,7 @@ impl WatchSource for Notification {
                 (watch_state.latest > seen).then_some(watch_state.latest)
             })
         });
+
         Box::pin(async move {
             loop {
                 if let Some(Some(revision)) = self.link.call("news", Arc::clone(&work)).await {

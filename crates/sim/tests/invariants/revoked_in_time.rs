@@ -86,6 +86,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
         self.now_works_on(&member, &running);
         let mut locks = Locks::new(member.space.clone(), "locks");
         member.spawn(check_clocks(member.clone(), locks.clone()));
+
         let lifetime = self.lifetime;
         let mut joining =
             Joining { slots: SLOTS, lifetime, ..Joining::new("g", member.name.as_str()) };
@@ -95,6 +96,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
             }
             let runs = running.iter().map(|(slot, epoch)| Running { slot: *slot, epoch: *epoch });
             joining.running = runs.collect();
+
             // The full request timeout: nothing else ends the call.
             let deadline = member.within(30_000 * MILLI);
             match locks.groups().join(&joining, lifetime / 3, deadline).await {
@@ -103,6 +105,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
                         member.note(&format!("is told to stop {:?}", orders.stop));
                         member.seen("a member that is told to stop");
                     }
+
                     let given_up = orders.drain.iter().map(|slot| slot.slot);
                     for slot in orders.stop.iter().map(|slot| slot.slot).chain(given_up) {
                         running.remove(&slot);
@@ -120,6 +123,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
                 }
                 Err(error) => member.note(&format!("hears nothing of its group: {error}")),
             }
+
             locked(&self.since_healing).extend(running.keys());
             self.now_works_on(&member, &running);
             member.sleep_between(MILLI, lifetime / 20).await;
@@ -134,6 +138,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
         if !self.clocks_agree {
             return;
         }
+
         loop {
             observer.sleep_between(10 * MILLI, 10 * MILLI).await;
             for node in &observer.environment.nodes {
@@ -141,6 +146,7 @@ impl<const REMEMBERS: bool> Invariant for Revoked<REMEMBERS> {
                     stopped.insert(node.name(), observer.within(grace));
                 }
             }
+
             let working = locked(&self.working).clone();
             let mut served = BTreeMap::new();
             for (name, running) in working {

@@ -126,6 +126,7 @@ impl Series {
                 let again = format!("cargo xtask sim --seed {seed} --only {name}");
                 panic!("{name}, seed {seed}: {why}\nto see it again: {again}");
             }
+
             if seed < from + REPEATED_SEEDS {
                 let again = run(seed, &findings, true);
                 let mut lines = outcome.lines.lines().zip(again.lines.lines()).enumerate();
@@ -136,6 +137,7 @@ impl Series {
                 );
             }
         }
+
         let seen = locked(&findings.seen).clone();
         if requested.is_some() {
             print_line(&format!("sim: {name}: seeds {from}..{}: held; {seen:?}", from + seeds));
@@ -178,6 +180,7 @@ fn play<I: Invariant>(cluster: &Cluster) -> Result<(), String> {
     let run = &cluster.run;
     let environment = &cluster.environment;
     cluster.observer.note(&format!("{:?}", environment.swarm));
+
     let invariant = Arc::new(I::new(&environment.swarm, &mut run.stream("invariant")));
     let start: Arc<dyn Fn(&Node) + Send + Sync> = {
         let invariant = Arc::clone(&invariant);
@@ -189,6 +192,7 @@ fn play<I: Invariant>(cluster: &Cluster) -> Result<(), String> {
         })
     };
     environment.nodes.iter().for_each(|node| start(node));
+
     let observing = Arc::clone(&invariant).observe(cluster.observer());
     drop(cluster.observer.process().spawn("look on", Box::pin(observing)));
     let broken = || environment.findings.verdict().is_err();
@@ -250,6 +254,7 @@ async fn trace_contents(observer: Member) {
             _ => break,
         }
     }
+
     let revision = snapshot.revision();
     let digest = hasher.finish();
     observer.note(&format!("{count} entries at revision {revision}, together {digest:016x}"));

@@ -62,6 +62,7 @@ impl Slots {
             if sessions.read(&tx, id).await?.is_some() {
                 return Ok(None);
             }
+
             let value = Bytes::copy_from_slice(own.as_bytes());
             tx.write(Write::Put { key: SLOT.into(), value, expires_at: None });
             tx.write(note(b'c', own));
@@ -135,6 +136,7 @@ impl Invariant for Slots {
                 }
                 member.sleep_between(MILLI, 100 * MILLI).await;
             }
+
             // Dropping the session usually closes it.
             let known = locked(&self.kept).remove(&id);
             drop(known);

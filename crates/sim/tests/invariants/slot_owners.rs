@@ -60,6 +60,7 @@ impl<const FENCED: bool> Owners<FENCED> {
             });
             Ok(true)
         };
+
         match member.space.transact(member.within(1_000 * MILLI), body).await {
             Ok((true, committed)) => {
                 member.note(&format!("writes for {slot} in {epoch} at {}", committed.revision));
@@ -108,6 +109,7 @@ impl<const FENCED: bool> Invariant for Owners<FENCED> {
                 // Without an order to stop, the worker continues.
                 Err(error) => member.note(&format!("hears nothing of its group: {error}")),
             }
+
             for (slot, epoch) in &running {
                 self.write(&member, &groups, *slot, *epoch).await;
             }
@@ -145,6 +147,7 @@ impl<const FENCED: bool> Invariant for Owners<FENCED> {
                     ));
                 }
             }
+
             match page.entries.last() {
                 Some(last) if page.more => range = range.after(&last.key),
                 _ => return,

@@ -52,6 +52,7 @@ impl Swarm {
         let late = on(400);
         let slow = on(300);
         let own_clocks = random.chance(500);
+
         // With their own clocks, nodes mismeasure lifetimes by the offset between the clocks.
         let furthest = if own_clocks { 2_000 * MILLI } else { 3_600_000 * MILLI };
         let latency = if slow { (MILLI, 80 * MILLI) } else { LinkQuality::RELIABLE.latency };
@@ -66,6 +67,7 @@ impl Swarm {
             lateness: up_to(100, late),
             late_by: 3_000 * MILLI,
         };
+
         let disk = random.chance(500);
         let power_cuts = disk && random.chance(500) && !calm;
         Self {

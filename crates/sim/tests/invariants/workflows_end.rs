@@ -61,6 +61,7 @@ impl Ends {
                 return member.note(&format!("does not know whether {name} is there: {error}"));
             }
         }
+
         let Ok(Some(found)) = workflows.get(name, Until::Now, false).await else { return };
         let instance = found.instance;
         if instance.ended_us == 0 {

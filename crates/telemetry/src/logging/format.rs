@@ -48,11 +48,13 @@ impl Formatter {
             }
             message = "the collector has rejected spans, or sent a warning".to_owned();
         }
+
         let errors = rest.0.iter().filter(|(name, _)| *name == "error");
         if errors.filter_map(|(_, error)| error.as_str()).any(|error| Marker::Standby.is_in(error))
         {
             return Ok(());
         }
+
         let scope = rest.take("scope").unwrap_or_else(|| scope(target).into());
         let app_id = rest.take("app_id").unwrap_or_else(|| self.app_id.clone().into());
         let time = rfc3339(self.world.wall());
@@ -104,6 +106,7 @@ impl Formatter {
             _ if level == Level::INFO => write!(out, "  {message}")?,
             _ => write!(out, "  {name:<5} {message}")?,
         }
+
         if app_id.as_str().is_some_and(|id| !id.is_empty() && id != self.app_id) {
             pair(out, "app_id", app_id)?;
         }

@@ -113,6 +113,7 @@ pub fn install(settings: &LogSettings, world: Arc<dyn World>) -> Result<(), Fail
         let layer = layer.with_writer(Arc::new(opened)).with_ansi(false);
         layers.push(layer.with_filter(filter(settings, level)?).boxed());
     }
+
     // A second install happens only in tests that run several nodes in one process; the first logger serves them all.
     drop(tracing_subscriber::registry().with(layers).try_init());
     Ok(())

@@ -214,6 +214,7 @@ impl Task {
         for span in batch {
             by_app.entry(Arc::clone(&span.app_id)).or_default().push(span);
         }
+
         for (app_id, spans) in by_app {
             let count = spans.len();
             for Destination { sender, has_failed } in &mut self.senders {
@@ -233,6 +234,7 @@ impl Task {
                 }
             }
         }
+
         let dropped = self.dropped.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             tracing::warn!(
@@ -267,11 +269,13 @@ mod tests {
             status: SpanStatus::Unset,
             links: Vec::new(),
         };
+
         let file = tempfile::NamedTempFile::new().unwrap();
         let writer = Arc::new(file.reopen().unwrap());
         let filter = EnvFilter::new(directives("warn"));
         let logger = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
         tracing::subscriber::with_default(logger.finish(), || log(&span));
+
         let mut seen = String::new();
         file.reopen().unwrap().read_to_string(&mut seen).unwrap();
         assert!(seen.contains("span GetState"), "{seen:?}");

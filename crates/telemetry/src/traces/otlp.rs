@@ -82,6 +82,7 @@ impl Otlp {
             let made = self.exporter(app_id)?;
             self.exporters.insert(Arc::clone(app_id), made);
         }
+
         let Some(exporter) = self.exporters.get(app_id) else { return Ok(()) };
         let batch = || spans.iter().cloned().map(converted).collect::<Vec<_>>();
         let Err(error) = exporter.export(batch()).await else { return Ok(()) };

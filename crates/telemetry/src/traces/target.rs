@@ -70,6 +70,7 @@ pub fn targets(
     if !by_variables(environment) {
         return Ok(by_configuration(tracing));
     }
+
     let named = environment.get("OTEL_TRACES_EXPORTER").unwrap_or("otlp").split(',').map(str::trim);
     let named = named.filter(|name| *name != "none");
     named
@@ -155,6 +156,7 @@ fn by_configuration(tracing: &Tracing) -> Vec<Target> {
             _ => Target::OtlpGrpc(collector),
         }
     });
+
     let zipkin = non_empty(&tracing.zipkin_address).map(Target::Zipkin);
     let log = tracing.stdout.unwrap_or_default().then_some(Target::Log);
     [collector, zipkin, log].into_iter().flatten().collect()
@@ -171,6 +173,7 @@ pub fn sampling(environment: &Environment, tracing: &Tracing) -> Sampling {
         "traceidratio" => Some(ratio().unwrap_or(1.0_f64).clamp(0.0, 1.0)),
         _ => None,
     };
+
     let rate = share.or(tracing.sampling_rate);
     let usual = if by_variables(environment) { 1.0 } else { SAMPLING_RATE };
     Sampling {
@@ -242,6 +245,7 @@ mod tests {
         }
         assert_eq!(resolved(&[("OTEL_TRACES_EXPORTER", "none")], &configured), [""; 0]);
         assert_eq!(resolved(&[AT], &configured), ["grpc http://x:4318/"]);
+
         let unlimited = Environment::of(&[AT, ("OTEL_EXPORTER_OTLP_TIMEOUT", "0")]);
         let found = targets(&unlimited, &nothing).unwrap();
         assert!(
@@ -275,6 +279,7 @@ mod tests {
         assert_eq!(resolved(&[], None), (1.0, false));
         assert_eq!(resolved(&[], Some(0.5)), (5_000.0, false));
         assert_eq!(resolved(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "x")], None), (10_000.0, false));
+
         for (sampler, rate, overrules_callers) in [
             ("always_on", 10_000.0, true),
             ("traceidratio", 2_500.0, true),

@@ -26,6 +26,7 @@ pub(super) fn channel(
     if url.starts_with("unix:") {
         return Ok(endpoint.connect_lazy());
     }
+
     // Any other scheme, such as `grpc`, means plain text.
     let scheme = if endpoint.uri().scheme_str() == Some("https") { "https" } else { "http" };
     let authority = endpoint.uri().authority().ok_or("the URL has no host")?;

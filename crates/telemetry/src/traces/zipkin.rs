@@ -50,6 +50,7 @@ impl Zipkin {
             if status.is_success() {
                 return Ok(());
             }
+
             let is_busy = matches!(status.as_u16(), 429 | 502..=504);
             let pause = match backoff.next() {
                 Some(pause) if is_busy => pause,
@@ -79,6 +80,7 @@ fn converted(app_id: &str, span: &FinishedSpan) -> Value {
     if let SpanStatus::Error(reason) = &span.status {
         tags.insert("error".to_owned(), reason.as_str().into());
     }
+
     let mut object = json!({
         "traceId": format!("{:032x}", span.context.trace_id),
         "id": format!("{:016x}", span.context.span_id),
@@ -122,6 +124,7 @@ mod tests {
             status: SpanStatus::Error("lost".to_owned()),
             links: Vec::new(),
         };
+
         let expected = serde_json::json!({
             "traceId": "00000000000000000000000000000001",
             "id": "0000000000000002",

@@ -52,6 +52,7 @@ impl Runtime {
                 // The pauses that follow long work are no loop that polls.
                 self.journal.note_progress();
             }
+
             let what = match self.in_flight()? {
                 Some(what) => what,
                 None if awaits_worker => "a workflow waits for its worker".to_owned(),
@@ -64,6 +65,7 @@ impl Runtime {
             } else if until.expired(self.now()) {
                 return Err(RouteError::NotSettled(what));
             }
+
             if is_idle {
                 self.world.real.sleep(POLL_INTERVAL).await;
             }
@@ -91,9 +93,11 @@ impl Runtime {
                 }
             }
         }
+
         if let Some(interaction) = self.journal.in_flight() {
             return Ok(Some(format!("there is no response to {interaction}")));
         }
+
         // A request may be on its way between a sidecar and its proxy.
         let has_calls = apps
             .iter()
@@ -109,6 +113,7 @@ impl Runtime {
         {
             return Ok(false);
         }
+
         for app in self.apps() {
             if app.has_process
                 && app.process.borrow().streams == 0
@@ -136,6 +141,7 @@ impl Runtime {
                 return Ok(());
             }
             self.check_total_time(limits, None)?;
+
             // Due times are rounded up, which must not add up along a chain of timers.
             let next = self.world.next_due().filter(|next| next.saturating_sub(ROUNDING) < left);
             self.jump(next.unwrap_or(left)).await?;
@@ -157,6 +163,7 @@ impl Runtime {
         if taken < limits.timeout.saturating_mul(TIMEOUTS_PER_MOVE) {
             return Ok(());
         }
+
         let awaited =
             awaited.map(|work| format!(", and {} has not ended", work.name)).unwrap_or_default();
         let latest = self

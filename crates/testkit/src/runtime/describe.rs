@@ -90,6 +90,7 @@ pub(super) fn api_request(from: &str, head: &Parts, content: &[u8]) -> Option<In
     } else {
         ("InvokeService", false, [header(&head.headers, names::APP_ID).to_owned(), path.to_owned()])
     };
+
     let operation = short_name(name);
     let kind = match operation {
         _ if HOUSEKEEPING.contains(&operation) => return None,
@@ -137,6 +138,7 @@ fn grpc_target(method: &str, content: &[u8]) -> [String; 2] {
             .unwrap_or_default()
             .to_owned()
     };
+
     let subject = match method {
         "SaveState" => grpc_message::<pb::SaveStateRequest>(content)
             .states
@@ -219,6 +221,7 @@ fn http_callback(to: &str, head: &Parts, content: &[u8]) -> Option<Interaction> 
         }
         return Some(turn);
     }
+
     if head.headers.contains_key(names::CALLER_APP_ID) {
         return Some(call(to, head, &path));
     }
@@ -228,6 +231,7 @@ fn http_callback(to: &str, head: &Parts, content: &[u8]) -> Option<Interaction> 
     if let Some(name) = path.strip_prefix("/job/") {
         return Some(Interaction::new(Kind::Delivery, RUNTIME, to, "job", name));
     }
+
     let event: Value = serde_json::from_slice(content).unwrap_or_default();
     let from = event["pubsubname"].as_str().unwrap_or(RUNTIME);
     let subject = event["topic"].as_str().unwrap_or(&path);

@@ -43,6 +43,7 @@ impl Externals {
             };
             named.insert(resource.head().name.clone(), url);
         }
+
         let hosts = real.iter().filter_map(|name| named.get(name)?.as_ref()?.host());
         let real =
             hosts.chain(real.iter().map(String::as_str)).map(str::to_ascii_lowercase).collect();

@@ -81,11 +81,13 @@ impl Runtime {
             }
             seemed_done = is_done;
             self.check_total_time(limits, unfinished.first())?;
+
             let is_resumed =
                 unfinished.iter().any(|work| work.failing) && self.resume_after_outage().await?;
             if is_done || is_resumed || self.in_flight()?.is_some() {
                 continue;
             }
+
             let next = due_times.iter().map(|due| due.at.since(schedule_time(&*self.world))).min();
             if let Some(next) = next.filter(|next| *next < horizon.since(self.world.wall())) {
                 self.jump(next).await?;

@@ -81,6 +81,7 @@ impl ArmedFault {
         if !self.fault.matches(interaction) || is_its_turn && interaction.fault.is_some() {
             return false;
         }
+
         self.seen += 1;
         if is_its_turn && self.fault.kind == FaultKind::Outage {
             self.outage = Some(Outage {
@@ -89,6 +90,7 @@ impl ArmedFault {
                 attempts_left: OUTAGE_ATTEMPTS,
             });
         }
+
         match &mut self.outage {
             Some(outage)
                 if outage.attempts_left > 0
@@ -125,6 +127,7 @@ impl Journal {
                 interaction.fault.get_or_insert(armed.fault.kind);
             }
         }
+
         let request = interaction.kind.is_callback().then(|| RecordedRequest {
             method: head.method.to_string(),
             // The subject of a call is its path as the caller has given it, also over gRPC and below the URL of an endpoint.
@@ -281,6 +284,7 @@ impl Drop for Open {
         if kind != Kind::Read {
             state.progressed_at = self.journal.world.mono();
         }
+
         if kind.is_retried_by_runtime() {
             state.awaits_retry =
                 status.is_none_or(|status| status >= 500) || fault == Some(FaultKind::LoseResponse);

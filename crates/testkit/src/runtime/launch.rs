@@ -30,6 +30,7 @@ pub(super) async fn start(
     let AppPlan { mut settings, command } = plan;
     let mut command = if is_stub { None } else { command };
     let connection = settings.channel.clone().unwrap_or_default();
+
     // An app may have the ports that its run file names written into its code.
     let named = |port: &Port| if port.explicit && command.is_some() { port.number } else { 0 };
     let (for_http, api_port) = bind(named(&settings.ports.http)).await?;
@@ -37,12 +38,14 @@ pub(super) async fn start(
     let (for_test, port) = bind(0).await?;
     let (for_sidecar, proxy_port) = bind(0).await?;
     put_behind_proxies(&mut settings, proxy_port, is_stub);
+
     let sidecar = runtime.node.add_app(settings, WhenTaken::Fail).await?;
     if runtime.is_replay_only
         && let Some(workflows) = outrigger_workflow::Workflows::of(sidecar.host())
     {
         workflows.replay_only();
     }
+
     let app = Arc::new(App {
         sidecar_grpc: channel(
             &runtime.world.real,
@@ -70,6 +73,7 @@ pub(super) async fn start(
         command.env.extend(runtime.surroundings.variables());
         command.env.extend(surroundings::address_variables(api_port, grpc_port));
     }
+
     runtime.apps.lock().push(Arc::clone(&app));
     supervisor::spawn(runtime, Arc::clone(&app), command);
     Ok(app)
@@ -90,6 +94,7 @@ fn put_behind_proxies(settings: &mut AppSettings, proxy_port: u16, is_stub: bool
         settings.api.ask_for_actors = false;
         settings.api.ask_for_subscriptions = false;
     }
+
     if let Some(channel) = &mut settings.channel {
         channel.port = Some(proxy_port);
         channel.address = LOOPBACK.to_owned();

@@ -174,6 +174,7 @@ impl Runtime {
             .help(format!("add --real {name}, or give it another host")));
         }
         let world = TestWorld::new(Arc::clone(&real), externals);
+
         // No setting of the user applies to the node, so none can lead it to a real store, cluster or backup.
         let mut layers = Layers::default();
         layers.set(
@@ -185,6 +186,7 @@ impl Runtime {
         let node =
             Node::open(settings, plan.environment.clone(), world.clone(), Arc::new(|_, _| {}));
         node.open_store().await?;
+
         let runtime = Arc::new(Self {
             world,
             store: node.store()?,
@@ -225,11 +227,13 @@ impl Runtime {
                 return Err(Failure::new(NOT_READY, Exit::Usage, what)
                     .help(format!("give it a command, or add --stub {id}")));
             }
+
             if let Some(gateway) = &mut app.settings.gateway {
                 gateway.listen = (Ipv4Addr::LOCALHOST, 0).into();
             }
             launch::start(self, app, is_stub).await?;
         }
+
         for id in &plan.sandbox.stubs {
             if !self.world.externals.has(id) && self.apps().iter().all(|app| app.id() != id) {
                 routes::add_stub_app(self, id).await.map_err(|error| {
@@ -237,12 +241,14 @@ impl Runtime {
                 })?;
             }
         }
+
         self.node.join_registry().await;
         self.node.print_notices();
         self.surroundings
             .announce(std::process::id().cast_signed(), &self.ready_line())
             .map_err(no_folder)?;
         self.has_sidecars.cancel();
+
         // An app that the test itself serves needs the runtime's address first.
         let (served_by_test, apps): (Vec<_>, Vec<_>) = self
             .apps()
@@ -279,6 +285,7 @@ impl Runtime {
                 "it has neither listened on a port nor called the runtime within {timeout:?}"
             ),
         };
+
         let failure = Failure::new(
             NOT_READY,
             Exit::Unavailable,

@@ -62,6 +62,7 @@ pub(super) fn serve(runtime: &Arc<Runtime>, listener: TcpListener, leg: Leg) {
                 continue;
             };
             drop(socket.set_nodelay(true));
+
             let handler = proxy.clone();
             let service = service_fn(move |request: Request<Incoming>| {
                 handler.clone().handle(request.map(body::streamed))
@@ -100,9 +101,11 @@ impl Proxy {
                 Leg::FromApp(app) => app.note_request(&head),
                 Leg::ToApp(_) | Leg::ToExternal => {}
             }
+
             if describe::is_work_stream(&head) {
                 return self.forward(head, content).await;
             }
+
             let content = ReadAhead::of(self.real(), content).await;
             let Some((interaction, payload)) = self.describe(&head, &content.content) else {
                 return self.forward(head, content.into_body()).await;
@@ -110,6 +113,7 @@ impl Proxy {
             if interaction.kind.is_callback() {
                 head.headers.remove(OF_TEST);
             }
+
             let open = self.runtime.journal.begin(interaction, &head, &payload);
             // A handler goes on when its caller gives up, so it has to stay in flight.
             if matches!(self.leg, Leg::ToApp(_)) {
@@ -169,6 +173,7 @@ impl Proxy {
                 "the outcome is unknown",
             )),
         };
+
         match fault {
             FaultKind::Fail | FaultKind::Outage => {
                 return Ok(injected_error(
@@ -194,6 +199,7 @@ impl Proxy {
             }
             FaultKind::LoseResponse | FaultKind::KillAfter => {}
         }
+
         let outcome = self.exchange(&mut open, head, content.into_body()).await;
         if fault == FaultKind::KillAfter {
             self.kill_app();

@@ -148,6 +148,7 @@ async fn move_clock(
         }
         Ok(world.wall().plus(span))
     };
+
     // A span counts from here, so that it includes the timers that the work in flight is about to set.
     runtime.settle(limits).await?;
     match (verb, request.by, request.to) {
@@ -216,6 +217,7 @@ async fn add_stub(runtime: &Arc<Runtime>, stub: Stub) -> Result<(), RouteError> 
     } else if runtime.world.externals.stub_address(target).is_none() {
         return Err(invalid(format!("{target} is real, as --real says")));
     }
+
     match runtime.apps().iter().find(|app| app.id() == target) {
         Some(app)
             if app.sidecar.settings().channel.as_ref().is_none_or(|channel| channel.is_grpc()) =>

@@ -35,6 +35,7 @@ impl Stub {
                 .headers_mut()
                 .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         }
+
         for (name, value) in &self.headers {
             response
                 .headers_mut()

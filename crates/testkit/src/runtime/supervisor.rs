@@ -62,6 +62,7 @@ pub(super) fn spawn(runtime: &Arc<Runtime>, app: Arc<App>, command: Option<Comma
             supervisor.set_stage(Stage::Failed(failure.to_string()));
         }
     };
+
     drop(
         runtime
             .world
@@ -99,6 +100,7 @@ impl Supervisor {
             // Some SDKs wait for this, and the app may never listen.
             None => self.app.sidecar.host().health.set_ready(true),
         }
+
         let log =
             LogForwarder::new(self.app.id(), Prefix::Column { width: 0, colour: None }, true, None);
         let mut crashes = 0;
@@ -112,6 +114,7 @@ impl Supervisor {
             let mut process = started.map_err(AppFailure::NotStarted)?;
             let pid = process.pid();
             self.app.process.send_modify(|state| state.pid = Some(pid));
+
             let ending = tokio::select! {
                 biased;
                 ending = process.wait() => ending,
@@ -122,6 +125,7 @@ impl Supervisor {
                 // This never completes: it only watches the process for as long as that lives.
                 _ = join(self.watch(pid), pending::<()>()) => continue,
             };
+
             let ended = self.app.process.send_replace(ProcessState::default());
             self.app.abandoned_sessions.lock().extend(ended.sessions);
             self.has_listened = self.app.sidecar.is_attached();
@@ -134,6 +138,7 @@ impl Supervisor {
                 self.set_stage(Stage::Ready);
                 return Ok(());
             }
+
             crashes += 1;
             if ended.stage == Stage::Starting && !self.has_listened && !ended.has_made_request {
                 return Err(AppFailure::EndedEarly(ending));
@@ -167,10 +172,12 @@ impl Supervisor {
             let wait = if self.streams > 0 { Duration::ZERO } else { LISTENS_WITHIN };
             self.world().sleep(wait).await;
         };
+
         tokio::select! {
             () = &mut listening => {}
             () = works_without_port, if !self.must_listen() => {}
         }
+
         let until = Deadline::after(&**self.world(), RECONNECTS_WITHIN);
         drop(
             within(
@@ -201,6 +208,7 @@ impl Supervisor {
                 None => self.world().sleep(LISTENS_WITHIN).await,
             }
         };
+
         let protocol = connection.protocol.parse().unwrap_or(AppProtocol::Http);
         let channel = channel(self.world(), protocol, &connection.address, port);
         self.app.process.send_modify(|process| process.channel = Some(channel));

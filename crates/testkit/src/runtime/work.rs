@@ -60,6 +60,7 @@ async fn ask(app: &App, method: &str, uri: &str) -> Result<Value, RouteError> {
         uri: uri.to_owned(),
         body: Bytes::new(),
     };
+
     let response = serve_forwarded(std::slice::from_ref(app.sidecar.host()), request).await;
     if !response.status_code().is_success() {
         return Err(RouteError::Internal(format!(
@@ -115,6 +116,7 @@ async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
             failing: failure.is_string(),
         });
     };
+
     for job in list(app, "jobs?", "jobs").await? {
         let failure = &job["lastResult"]["error"];
         let has_end = text(&job["schedule"]).is_empty() || is_limited(&job);
@@ -122,6 +124,7 @@ async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
             add("job", &job["name"], failure);
         }
     }
+
     for hosted in list(app, "actors?", "hosts").await?.iter().filter(|host| host["app"] == app.id())
     {
         let path = format!("actors/{}/reminders?", url::segment(text(&hosted["type"])));
@@ -133,6 +136,7 @@ async fn scheduled(app: &App) -> Result<Vec<Unfinished>, RouteError> {
             }
         }
     }
+
     for transaction in list(app, "transactions?", "transactions").await? {
         if let Some(branch) = transaction["inDoubt"].get(0) {
             add("transaction", &transaction["id"], &branch["error"]);
@@ -189,6 +193,7 @@ impl Runtime {
             unfinished.extend(instances(&app).await?.iter().map(Instance::unfinished));
             unfinished.extend(scheduled(&app).await?);
         }
+
         let mut add = |name, detail, failing| unfinished.push(Unfinished { name, detail, failing });
         for broker in self.brokers().into_values() {
             for topic in
@@ -206,6 +211,7 @@ impl Runtime {
                 add(format!("delayed event of {topic}"), "it is not due yet".to_owned(), false);
             }
         }
+
         if !self.late_requests.is_empty() {
             add("late request".to_owned(), "it has not arrived yet".to_owned(), false);
         }

@@ -140,6 +140,7 @@ impl World for TestWorld {
             // A timer would wait for its next tick, and the task would look idle meanwhile.
             return Box::pin(tokio::task::yield_now());
         }
+
         let sleep = self.real.sleep(duration);
         if duration > PAUSE_MAX {
             return sleep;
@@ -179,6 +180,7 @@ impl Sandbox for TestWorld {
         let mut due_times = self.due_times.lock();
         due_times.retain(|due| due.strong_count() > 0);
         due_times.push(Arc::downgrade(&due));
+
         let mut limit =
             if at_most < wait { self.sleep(at_most) } else { Box::pin(std::future::pending()) };
         let mut skipped = self.skipped.subscribe();

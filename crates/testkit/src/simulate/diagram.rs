@@ -18,6 +18,7 @@ fn without_repetitions<'a>(mut rest: &[&'a Interaction]) -> Vec<Row<'a>> {
     const SEQUENCE_MAX: usize = 8;
     /// Two equal requests are often a race, which has to stay visible.
     const TIMES_MIN: usize = 3;
+
     let mut rows = Vec::new();
     while !rest.is_empty() {
         let times_of = |length| {
@@ -52,6 +53,7 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
             parties.push(party);
         }
     }
+
     let width = parties
         .iter()
         .map(|party| party.chars().count())
@@ -59,6 +61,7 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
         .unwrap_or_default()
         .clamp(4, NAME_WIDTH_MAX)
         + 1;
+
     let heading: String = parties
         .iter()
         .map(|party| format!("{:<width$.NAME_WIDTH_MAX$}", party.escape_debug().to_string()))
@@ -67,6 +70,7 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
     if start > 0 {
         lines.push(format!("({start} earlier)"));
     }
+
     for row in rows {
         let interaction = row.interaction;
         let column =
@@ -81,6 +85,7 @@ pub(super) fn draw(interactions: &[Interaction]) -> String {
         line.extend(interaction.fault.map(|fault| format!("   <== {fault}")));
         lines.push(line);
     }
+
     let later = all_rows.len() - start - rows.len();
     if later > 0 {
         lines.push(format!("({later} later)"));

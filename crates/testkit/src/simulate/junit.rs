@@ -37,6 +37,7 @@ pub(super) fn xml(results: &Results, error: Option<&Failure>) -> String {
                 element("failure", &report::describe(&results.findings[finding]))
             }
         };
+
         let name = if trial.faults.is_empty() {
             "without faults".to_owned()
         } else {
@@ -44,12 +45,14 @@ pub(super) fn xml(results: &Results, error: Option<&Failure>) -> String {
         };
         add(&name, trial.took.as_secs_f64(), inner);
     }
+
     for fault in &results.untried {
         add(&fault.to_string(), 0.0, element("skipped", "the search ended before this fault"));
     }
     if let Some(error) = error {
         add("the simulation", 0.0, element("error", &error.to_string()));
     }
+
     format!(
         r#"<?xml version="1.0" encoding="UTF-8"?>
 <testsuites>

@@ -101,6 +101,7 @@ pub fn run(args: SimulateArgs, context: Context) -> LocalBoxFuture<'static, Outc
         let mut signals = Signals::install()?;
         let unwritable =
             |error| cannot_run("the JUnit report cannot be written").at("--junit").why(error);
+
         // Created first, so that a wrong path costs no time and no report of an earlier simulation remains.
         let junit_file =
             args.junit.as_deref().map(junit::create).transpose().map_err(unwritable)?;
@@ -114,6 +115,7 @@ pub fn run(args: SimulateArgs, context: Context) -> LocalBoxFuture<'static, Outc
             File::write_all(&mut file, junit::xml(&results, ended.as_ref().err()).as_bytes())
                 .map_err(unwritable)?;
         }
+
         if ended.is_ok() || !results.trials.is_empty() {
             output::line(&report::text(&results));
         }

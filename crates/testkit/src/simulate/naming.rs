@@ -31,6 +31,7 @@ fn possible_faults(interaction: &Interaction, is_harsh: bool) -> Vec<FaultKind> 
         Kind::Step => vec![LoseResponse, Outage, Fail, KillAfter, Delay, Late],
         Kind::Delivery => vec![LoseResponse, Fail, KillAfter, Delay, Duplicate, Late],
     };
+
     let is_of_state = ["save", "delete", "transaction"].contains(&&*interaction.operation);
     match interaction.kind {
         Kind::Write if is_harsh && is_of_state => faults.push(Late),
@@ -89,6 +90,7 @@ impl Naming {
         };
         let start = pieces[..first].concat();
         let end = pieces[last..].concat();
+
         // Base64 has these two among its digits.
         let in_ids = ['-', '_'];
         format!(
@@ -115,6 +117,7 @@ impl Naming {
                 if !fault.matches(interaction) || interaction.fault.is_some() {
                     continue;
                 }
+
                 let [in_first, in_second] = self.baselines.each_ref().map(|run| count(&fault, run));
                 if in_first != in_second {
                     // The cause is known only when the app's handlers happen not to overlap.
@@ -180,6 +183,7 @@ mod tests {
             "at/1798761600",
             "order/0c11-ab/lines",
         ]);
+
         let second = saves(&[
             "stock/2",
             "order/55de-e2/lines",
@@ -189,6 +193,7 @@ mod tests {
         ]);
         let mut faults = Naming::new([first.clone(), second]).faults(&first, 0, false);
         faults.retain(|fault| fault.kind == FaultKind::Fail);
+
         let names =
             Vec::from_iter(faults.iter().map(|it| format!("{} {}", it.subject, it.occurrence)));
         assert_eq!(

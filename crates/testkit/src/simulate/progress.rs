@@ -28,6 +28,7 @@ impl Progress {
                 results.findings.len()
             ),
         };
+
         let share =
             (done as f64 / total.max(1) as f64).max(results.took.div_duration_f64(self.budget));
         self.bar.show(share, &text, results.took);

@@ -38,6 +38,7 @@ pub(super) fn text(results: &Results) -> String {
         );
         lines.push(String::new());
     }
+
     let tried = |faults| results.trials.iter().filter(|trial| trial.faults.len() == faults).count();
     if results.singles > 0 {
         let pairs = if results.pairs > 0 {
@@ -47,6 +48,7 @@ pub(super) fn text(results: &Results) -> String {
         };
         lines.push(format!("Tried {} of {} single faults{pairs}.", tried(1), results.singles));
     }
+
     let not_reached =
         Vec::from_iter(results.trials.iter().filter(|trial| trial.verdict == Verdict::NotReached));
     if !not_reached.is_empty() {
@@ -61,6 +63,7 @@ pub(super) fn text(results: &Results) -> String {
                 .map(|trial| format!("  {}", replay_word(&trial.faults))),
         );
     }
+
     lines.push(format!(
         "{}, {}, {}",
         counted(results.interactions, "interaction"),
@@ -87,6 +90,7 @@ pub(super) fn describe(Finding { run, has_repeated }: &Finding) -> String {
     if faults.is_empty() {
         faults.push("No fault was injected.".to_owned());
     }
+
     let mut paragraphs = vec![faults.join("\n")];
     paragraphs.extend(run.defect.as_ref().map(Defect::to_string));
     if !run.scenario.is_success() {
@@ -96,6 +100,7 @@ pub(super) fn describe(Finding { run, has_repeated }: &Finding) -> String {
     if !has_repeated {
         paragraphs.push("This failure did not repeat, so it depends on timing.".to_owned());
     }
+
     paragraphs.push(format!("Hint: {}", hint(run)));
     if !run.faults.is_empty() {
         paragraphs.push(format!(
@@ -131,6 +136,7 @@ fn hint(run: &Run) -> &'static str {
     {
         return "commit the effect together with the key, and set `onInterruption: repeat`. See docs/concepts/idempotency.md.";
     }
+
     let last = run
         .interactions
         .iter()

@@ -221,6 +221,7 @@ impl Runner<'_> {
             }
             Ok(_) => self.check(&runtime).await?,
         };
+
         let has_background_work = matches!(defect, Some(Defect::Check(_)))
             && manner.quiet < thorough
             && has_ended(&finish(thorough).await?)
@@ -228,6 +229,7 @@ impl Runner<'_> {
         if has_background_work {
             defect = None;
         }
+
         let log = runtime.log();
         runtime.child.process.stop(MARGIN).await;
         let faults = faults.iter().filter(|fault| !pending.contains(fault)).cloned().collect();
@@ -329,6 +331,7 @@ impl Runner<'_> {
             &not_inherited(variables),
             self.context.world.clone(),
         )?;
+
         let exit =
             within(self.world(), Deadline::after(self.world(), timeout), child.process.wait())
                 .await
@@ -367,6 +370,7 @@ impl Runner<'_> {
             &withheld_variables(),
             self.context.world.clone(),
         )?;
+
         let until = Deadline::after(world, timeout + MARGIN);
         let ready: Ready = loop {
             let has_ended =
@@ -382,6 +386,7 @@ impl Runner<'_> {
                 break ready;
             }
         };
+
         let port = match &self.args.app_id {
             None => ready.port,
             Some(id) => {
@@ -394,6 +399,7 @@ impl Runner<'_> {
                     .port
             }
         };
+
         let mut variables = surroundings.variables();
         variables.extend(address_variables(port, port));
         variables.insert("DAPR_HTTP_ENDPOINT".to_owned(), format!("http://127.0.0.1:{port}"));

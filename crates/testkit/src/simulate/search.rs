@@ -60,6 +60,7 @@ impl<'a> Search<'a> {
         if !args.replay.is_empty() {
             return self.replay(&args.replay).await;
         }
+
         let naming = Naming::new(baselines.clone());
         let faults_of = |run: &[Interaction], start| {
             let mut faults =
@@ -67,6 +68,7 @@ impl<'a> Search<'a> {
             faults.retain(|fault| args.faults.is_empty() || args.faults.contains(&fault.kind));
             faults
         };
+
         let singles = faults_of(&baselines[0], 0);
         if singles.is_empty() && self.results.interactions > 0 {
             return Err(cannot_run(
@@ -80,6 +82,7 @@ impl<'a> Search<'a> {
             return Err(cannot_run("the scenario has led to no interaction that can get a fault").help("let it reach the apps through the runtime, at the port in DAPR_HTTP_PORT or DAPR_GRPC_PORT"));
         }
         self.results.singles = singles.len();
+
         let mut passed = Vec::new();
         for (position, fault) in singles.iter().enumerate() {
             if self.is_over() {
@@ -88,9 +91,11 @@ impl<'a> Search<'a> {
             }
             passed.extend(self.trial(vec![fault.clone()]).await?);
         }
+
         if args.depth == 1 || !self.results.findings.is_empty() {
             return Ok(());
         }
+
         let mut pairs = Vec::new();
         for run in passed {
             let start = run
@@ -105,6 +110,7 @@ impl<'a> Search<'a> {
                 ));
             }
         }
+
         pairs.sort_by_key(|(priority, _)| *priority);
         self.results.pairs = pairs.len();
         for (_, pair) in pairs {
@@ -161,9 +167,11 @@ impl<'a> Search<'a> {
                 "each needs several runs, so make the scenario as small as one or two orders",
             ));
         }
+
         if let Some(defect @ (Defect::NeverEnds(_) | Defect::Hangs(_))) = &first.defect {
             return Err(wrong_without_faults(defect, &first));
         }
+
         let mut second = self.play_without_faults(self.hasty).await?;
         let changes = |run: &Run| {
             run.interactions.iter().filter(|interaction| interaction.kind != Kind::Read).count()
@@ -176,6 +184,7 @@ impl<'a> Search<'a> {
         }
         self.hasty.scenario_timeout =
             self.thorough.scenario_timeout.min(2 * second.took + HASTY_SCENARIO_MARGIN);
+
         let failed = match (&first.defect, &second.defect) {
             (None, None) => return Ok(Some([first.interactions, second.interactions])),
             (Some(defect), Some(_)) => return Err(wrong_without_faults(defect, &first)),
@@ -218,6 +227,7 @@ impl<'a> Search<'a> {
             self.add_finding(faults, finding);
             return Ok(None);
         }
+
         let verdict = if run.faults == faults { Verdict::Passed } else { Verdict::NotReached };
         self.results.trials.push(Trial { faults, verdict, took: run.took });
         Ok((verdict == Verdict::Passed).then_some(run))
@@ -228,6 +238,7 @@ impl<'a> Search<'a> {
         if self.same_finding(&run).is_some() {
             return Ok(Finding { run, has_repeated: true });
         }
+
         // The first fault of a pair has passed alone, but the second may be enough.
         let mut attempts = vec![&run.faults[..]; CONFIRMATIONS_MAX];
         if run.faults.len() > 1 {

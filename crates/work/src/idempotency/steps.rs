@@ -69,6 +69,7 @@ impl Keys {
         {
             entries.push(entry.clone());
         }
+
         let mut undone = Vec::from_iter(step);
         let mut answered = Vec::new();
         for key in &entries {
@@ -79,6 +80,7 @@ impl Keys {
                 _ => undone.push(key),
             }
         }
+
         for key in answered {
             // It keeps its response for clients, and its expiry.
             let Some(stored) = tx.get_raw(key).await? else { continue };
@@ -89,6 +91,7 @@ impl Keys {
                 expires_at: stored.expires_at,
             });
         }
+
         for key in undone {
             tx.write(self.put(lifetime, key, &Entry { is_undone: true, ..Entry::default() }));
         }

@@ -46,10 +46,12 @@ async fn one_of_many_is_handled_however_long_it_takes_and_its_response_expires()
             run(keys, first, 3_600, answered()).await
         }
     };
+
     let results = join_all([0, 0, 10, 1_000, 1_010, 3_650].map(later)).await;
     let busy = Err(Known::UnderWay);
     let replay = Err(Known::Answered("done".into()));
     assert_eq!(results, [Ok(()), busy.clone(), busy.clone(), busy.clone(), busy, replay]);
+
     let other = Request { fingerprint: "other".into(), ..first.clone() };
     assert_eq!(run(&keys, &other, 0, answered()).await, Err(Known::Different));
     world.sleep(60 * SECOND).await;

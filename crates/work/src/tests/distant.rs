@@ -94,9 +94,11 @@ async fn ten_members_get_and_keep_all_slots_at_a_round_trip_of_350_ms() {
         };
         drop(world.spawn("member", Box::pin(async move { slots.run(pending(), task).await })));
     }
+
     world.sleep(60 * SECOND).await;
     tasks.lock().retain(|slot| !slot.draining.is_cancelled());
     world.sleep(60 * SECOND).await;
+
     let tasks = tasks.lock().clone();
     // This transaction lasts longer than the time between two renewals.
     let slow = async |tx: Tx| {
@@ -105,6 +107,7 @@ async fn ten_members_get_and_keep_all_slots_at_a_round_trip_of_350_ms() {
         tx.write(Write::Delete { key: Bytes::from_static(b"any") });
         Ok::<_, TransactError<()>>(())
     };
+
     let space = Space::new(engine, Arc::clone(&world) as _);
     space.transact(Deadline::after(&*world, 30 * SECOND), slow).await.unwrap();
     assert_eq!(

@@ -39,6 +39,7 @@ pub(super) fn circles(modules: &[Module<'_>]) -> Vec<Circle> {
         if members.first() != Some(&id) {
             continue;
         }
+
         let mut edges = Vec::new();
         for &from in &members {
             for (&to, causes) in graph[&from].iter().filter(|(to, _)| members.contains(to)) {
@@ -61,6 +62,7 @@ fn graph(modules: &[Module<'_>]) -> Graph {
         // Of the places where a module names one thing, only the first is kept. That is usually the import.
         let mut mentions = Vec::from_iter(&module.mentions);
         mentions.sort_by_key(|(_, line)| **line);
+
         let mut seen = BTreeSet::new();
         for (path, line) in mentions {
             for home in names.homes(id, path) {

@@ -64,6 +64,7 @@ impl<'a> Names<'a> {
                 // The rest is a variant or a member of the item.
                 break;
             }
+
             let mut inner = Vec::new();
             for meaning in meanings {
                 let Meaning::Module(module) = meaning else { continue };
@@ -92,6 +93,7 @@ impl<'a> Names<'a> {
             "super" => return Vec::from_iter(module.parent.map(Meaning::Module)),
             _ => {}
         }
+
         let mut meanings = Vec::from_iter(module.children.get(name).copied().map(Meaning::Module));
         if module.items.contains(name) {
             meanings.push(Meaning::Item(id, name));
@@ -101,6 +103,7 @@ impl<'a> Names<'a> {
                 self.modules.iter().position(|module| module.exported_macros.contains(&name));
             meanings.extend(home.map(|home| Meaning::Item(home, name)));
         }
+
         if following.contains(&(id, name)) {
             return meanings;
         }
@@ -108,6 +111,7 @@ impl<'a> Names<'a> {
         for path in module.aliases.get(name).into_iter().flatten() {
             meanings.extend(self.resolve(id, path, following));
         }
+
         if meanings.is_empty() {
             for glob in &module.globs {
                 for source in self.resolve(id, glob, following) {
@@ -117,6 +121,7 @@ impl<'a> Names<'a> {
                 }
             }
         }
+
         following.pop();
         meanings.sort();
         meanings.dedup();

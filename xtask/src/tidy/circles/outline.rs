@@ -98,6 +98,7 @@ impl<'a> Reader<'a, '_> {
                 at = if token.text == "#" { self.attribute(at) } else { at + 1 };
                 continue;
             }
+
             let next = tokens.at(at + 1);
             at = match token.text {
                 "mod" if next.is_word => self.child(at + 1),
@@ -156,6 +157,7 @@ impl<'a> Reader<'a, '_> {
         let file = self.module().file.clone();
         self.module().children.insert(name, child);
         self.modules.push(Module { name, parent: Some(self.module), file, ..Module::default() });
+
         let folder = &self.folder.join(name);
         let end = tokens.after(name_at + 1);
         if tokens.text(name_at + 1) == "{" {
@@ -183,6 +185,7 @@ impl<'a> Reader<'a, '_> {
         if path.is_empty() || segments != ["self"] {
             path.extend(segments);
         }
+
         let rest = if end > start && tokens.text(end) == "::" { end + 1 } else { end };
         match tokens.text(rest) {
             "{" => {
@@ -245,6 +248,7 @@ impl<'a> Reader<'a, '_> {
             (Place::InherentImpl, Some(owner)) => self.module().methods.push((owner.clone(), name)),
             _ => {}
         }
+
         let mut types = outer.types.clone();
         let parameters = after_generics(tokens, name_at + 1);
         for colon in parameters..tokens.after(parameters) {
@@ -267,6 +271,7 @@ impl<'a> Reader<'a, '_> {
         if is_member || before == "::" {
             return end;
         }
+
         let member = match path[..] {
             ["Self", member, ..] => Some(member),
             [_] if tokens.text(end) == "." && matches!(tokens.text(end + 2), "(" | "::") => {
@@ -274,6 +279,7 @@ impl<'a> Reader<'a, '_> {
             }
             _ => None,
         };
+
         if let Some(member) = member
             && let Some(owner) = scope.types.get(path[0])
         {

@@ -68,6 +68,7 @@ fn a_method_belongs_to_the_module_of_its_impl() {
     ] {
         assert_eq!(circles(root, &format!("use super::Whole; {a}"), b), ["k: a b"], "{a}");
     }
+
     for a in [
         "impl A { fn f(&self) { self.in_b() } }",
         "impl<T> Whole<T> { fn f(&self) { self.0.in_b(); self.in_b = 1; } }",

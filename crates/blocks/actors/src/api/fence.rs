@@ -53,10 +53,12 @@ pub(super) async fn before_read(
     if unfenced_activation().is_none() {
         return Ok(());
     }
+
     // Another read or a save of the same turn may be under way.
     let _writing = visit.with(|actor| actor.busy().write_lock.clone()).lock_owned().await;
     let Some(activation) = unfenced_activation() else { return Ok(()) };
     let open = || open_state(host, trace, actor);
+
     // A retry policy does not repeat a write whose outcome is unknown, but a read under it outlasts the outage.
     let is_written = write(open()?, deadline).await
         || open()?.etag(KEY, deadline).await.is_ok() && write(open()?, deadline).await;
@@ -81,6 +83,7 @@ pub(super) async fn condition(
         .actors
         .hosted(actor.0)
         .map(|hosted| hosted.visit(actor.1).with(|actor| actor.fencing));
+
     // Deletes are how a full store gets room.
     if fencing == Some(Fencing::Failed)
         && changes.iter().any(|change| matches!(change, Change::Set(_)))

@@ -62,6 +62,7 @@ async fn invoke(
             headers.entry(name).or_insert(value.clone());
         }
     }
+
     let call = Invocation {
         method: &sent.method,
         query: "",
@@ -70,6 +71,7 @@ async fn invoke(
         deadline: x.named_deadline,
         is_http: false,
     };
+
     let reply =
         operation::call(&x.host, &x.trace, (&sent.actor_type, &sent.actor_id), call).await?;
     let mut response = Response::new(pb::InvokeActorResponse { data: reply.body });
@@ -185,6 +187,7 @@ async fn list_reminders(
         actors.reminders(&actor_type, actor_id.as_deref().filter(|id| !id.is_empty()), None).await;
     let ReminderPage { reminders: found, has_more } =
         listed.map_err(|fault| of_store(&codes::REMINDER_GET, "getting actor reminder", &fault))?;
+
     // The response has no field that could say that it is not whole.
     if has_more {
         return Err(Fault::new(
@@ -193,6 +196,7 @@ async fn list_reminders(
         )
         .into());
     }
+
     let named = |Reminder { id, name, job }| pb::NamedActorReminder {
         name,
         reminder: Some(described((&actor_type, &id), &job)),

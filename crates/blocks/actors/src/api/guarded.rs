@@ -42,6 +42,7 @@ pub(super) async fn send(
         }
         result
     };
+
     match request {
         Request::Method(call)
             if call.headers.iter().any(|header| header.name == names::IDEMPOTENCY_KEY) =>
@@ -86,6 +87,7 @@ async fn once(
     let Some(keyed) = KeyedCall::of_path(host, &head, &call.body).map_err(refused)? else {
         return sending.await;
     };
+
     let responding = async {
         let reply = sending.await?;
         let mut response = http::Response::new(body::full(reply.body.clone()));
@@ -95,6 +97,7 @@ async fn once(
         }
         Ok(response)
     };
+
     let has_no_effect = |error: &ActorError| match error.cause() {
         Cause::Unanswered => false,
         Cause::Failed => !keyed.stores_server_errors() && *error != result_too_large(host),

@@ -92,6 +92,7 @@ async fn invoke(
         deadline: x.named_deadline,
         is_http: true,
     };
+
     let reply = operation::call(x.host, x.trace, (&actor_type, &id), sent).await?;
     let mut headers = to_headers(&reply.headers);
     let media_type =
@@ -117,6 +118,7 @@ async fn save(
                 Some(names::JSON.to_owned()),
             )
         };
+
         scope.change(
             &key,
             is_upsert(&operation.unwrap_or_default(), &key)?.then(value),
@@ -124,6 +126,7 @@ async fn save(
             metadata.unwrap_or_default().0,
         )
     };
+
     let changes = request
         .json_with(parse_list)
         .await

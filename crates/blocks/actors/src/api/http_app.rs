@@ -118,6 +118,7 @@ impl Config<'_> {
                 )
                 .ok()
         };
+
         // The Go SDK always says `false`, with an empty timeout.
         let drains = |config: &Self| match &config.drain {
             Some(timeout) if timeout == "" => None,
@@ -235,6 +236,7 @@ impl HttpApp {
                     published.send_modify(|published| _ = published.get_or_insert_default());
                 }
             }
+
             host.world
                 .sleep(
                     outrigger_work::LoopBackoff::new(CLOSED_PROBE_INTERVAL, Duration::MAX)
@@ -283,6 +285,7 @@ impl HttpApp {
             return pending().await;
         }
         let Some(host) = self.host.upgrade() else { return pending().await };
+
         let mut was_silent = false;
         for count in 1_u64.. {
             host.world.sleep(HOSTING_PROBE_INTERVAL).await;
@@ -293,6 +296,7 @@ impl HttpApp {
             {
                 continue;
             }
+
             let answer = self.ask_config(&host).await;
             let is_silent = answer
                 .as_ref()
@@ -302,6 +306,7 @@ impl HttpApp {
                     "the app does not answer, and keeps its actors unless it fails a check of --enable-app-health-check"
                 );
             }
+
             if let Some(Ok((StatusCode::OK, content))) = answer
                 && parse::<Config<'_>>(&content).is_ok_and(|config| config.types() != types)
             {
@@ -329,6 +334,7 @@ impl HttpApp {
         if matches!(request, Request::Method(call) if !call.chain.is_empty()) {
             sent.extensions_mut().insert(outrigger_calls::marks::Nested);
         }
+
         let timeouts = Timeouts::stream(Duration::MAX);
         let response = self.channel.send_with(sent, timeouts).await;
         let response = response.map_err(|error| {
@@ -339,6 +345,7 @@ impl HttpApp {
             };
             cause.because(error.to_string())
         });
+
         let (head, content) = response?.into_parts();
         let (body, end) = body::collect_partly(content, host.settings.max_body_bytes).await;
         let body = match end {
@@ -350,6 +357,7 @@ impl HttpApp {
             Err(_) if matches!(request, Request::Method(_)) => return Err(result_too_large(host)),
             Err(_) => Bytes::new(),
         };
+
         let cancels = head.headers.contains_key("x-daprremindercancel");
         let is_error = head.headers.contains_key(super::ERROR_HEADER)
             && !matches!(request, Request::Method(_));
@@ -414,6 +422,7 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
         }
         Request::Deactivate { .. } => (path.clone(), Bytes::new()),
     };
+
     let method =
         if matches!(request, Request::Deactivate { .. }) { Method::DELETE } else { Method::PUT };
     let built = http::Request::builder()
@@ -473,6 +482,7 @@ fn settings_as_the_sdks_write_them() {
         types(r#"{"Entities":["A"],"drainRebalancedActors":false}"#)[0].drain,
         Some(Duration::ZERO)
     );
+
     let python = r#"{"entities":["A","B"],"actorIdleTimeout":"0h0m5s0ms","drainOngoingCallTimeout":"1m","reentrancy":null,
         "entitiesConfig":[{"entities":["B","C"],"reentrancy":{"enabled":true}}]}"#;
     let drain = Some(seconds(60));

@@ -96,6 +96,7 @@ pub(super) async fn call(
         .unwrap_or_default()
         .to_owned();
     add_headers(host, trace, &mut sent.headers);
+
     let timeout = sent
         .deadline
         .map_or(host.settings.request_timeout, |deadline| deadline.remaining(world.mono()));
@@ -103,6 +104,7 @@ pub(super) async fn call(
     if deadline.is_none() && host.settings.call_timeout < Duration::MAX {
         deadline = Some(Deadline::after(world, host.settings.call_timeout));
     }
+
     let call = Call {
         method,
         query: sent.query.to_owned(),
@@ -120,6 +122,7 @@ pub(super) async fn call(
             .filter(|guard| !guard.policy.is_idle())
             .cloned()
     };
+
     let result = match (policy.as_deref(), deadline) {
         (None, None) => actors.call(actor, call).await,
         (None, Some(deadline)) => {
@@ -140,6 +143,7 @@ pub(super) async fn call(
                 Err(Cause::TooDeep) => Class::Ignored,
                 Err(_) => Class::Failure,
             };
+
             let deadline = deadline.unwrap_or_else(|| Deadline::after(world, Duration::MAX));
             let running = outrigger_resilience::run(world, policy, &state, deadline, class, |_| {
                 actors.call(actor, call.clone())
@@ -254,6 +258,7 @@ pub(super) async fn save(
         };
         let shared_keys = SharedKeys::of_save(&changes);
         shared_keys.claim(host, actor, deadline).await?;
+
         // A save at the limit has no room for its fence.
         if scope.takes_fences(actor.0).await
             && (1..outrigger_state::OPERATIONS_MAX).contains(&changes.len())
@@ -262,6 +267,7 @@ pub(super) async fn save(
                 Box::pin(fence::condition(host, &scope, actor, &changes, deadline)).await;
             changes.push(condition.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault))?);
         }
+
         let (slot, unchanged) = match &ownership {
             // Another system cannot check the condition in its commit.
             _ if !scope.is_in(space) => {
@@ -286,6 +292,7 @@ pub(super) async fn save(
             }
         }
     };
+
     let written = actors
         .write(actor, commit, (|fault| fault.effect() == Some(Effect::Unknown), arrives_within))
         .await;
@@ -307,6 +314,7 @@ pub(super) async fn hosting<'a>(
     if is_named(&types.borrow()) {
         return Ok(service);
     }
+
     let read = async {
         shared
             .space
@@ -315,6 +323,7 @@ pub(super) async fn hosting<'a>(
             .get(&TYPES.key(&(shared.app.clone(), shared.stored(actor_type))))
             .await
     };
+
     if read
         .await
         .map_err(|error| of_store(entry, "reading the app's actor types", &error.into()))?

@@ -113,6 +113,7 @@ async fn types(
                 active: report.map(|report| report.active),
             }
         };
+
         let hosts: Vec<_> = reports(actors, &actor_type, 0).await?.into_iter().map(host).collect();
         Ok::<_, Fault>(if hosts.is_empty() {
             vec![ActorHost { actor_type, app: app_id, host: None, slots: 0, active: Some(0) }]
@@ -148,6 +149,7 @@ async fn active(
             timers: actor.timers,
         }));
     }
+
     all.actors.sort_by(|one, other| {
         (one.turn.is_none(), &one.id).cmp(&(other.turn.is_none(), &other.id))
     });

@@ -74,6 +74,7 @@ pub(crate) async fn problems(
         let members = Slots::new(space, STORE, stored, SLOTS).status().await?.members;
         let hosts: BTreeSet<_> =
             members.iter().map(|member| MemberName::parse(&member.name).app_id).collect();
+
         // The type has gone to another app.
         if !hosts.is_empty() && !hosts.contains(app.name().id()) {
             continue;
@@ -89,6 +90,7 @@ pub(crate) async fn problems(
                     .next(command_line("actor list", &[], Some(app))),
             );
         }
+
         let mut found = failing(&*snapshot, app, (stored, name)).await?;
         let late = due_by(
             &*snapshot,
@@ -97,6 +99,7 @@ pub(crate) async fn problems(
             1,
         )
         .await?;
+
         // One that has a host may be in a long turn, which is reported there.
         let is_overdue = |key: &DueKey| members.is_empty() || Wall(key.2).plus(HANGS_AFTER) < now;
         if let Some((_, _, due_ms, id, reminder)) =
@@ -116,6 +119,7 @@ pub(crate) async fn problems(
                     .cause(cause),
             ));
         }
+
         let next = |id: &str| {
             if running.contains(app.as_str()) {
                 command_line("actor reminders", &[name, id], Some(app))
@@ -156,6 +160,7 @@ async fn failing(
             app,
             what,
         );
+
         found.push((
             key.1,
             problem.since(Wall(last.failing_since_ms)).cause(last.failure.unwrap_or_default()),

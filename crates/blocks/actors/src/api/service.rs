@@ -99,6 +99,7 @@ impl Service {
             LEASE,
         );
         actors.standby = Some(host.standby.subscribe());
+
         let is_asked = host.settings.app.port.is_some() && HttpApp::is_asked(host);
         let service = Arc::new(Self {
             actors,
@@ -184,6 +185,7 @@ impl Service {
                     this.streams.subscribe().wait_for(|streams| is_latest(streams) == wanted).await,
                 );
             };
+
             let is_ready = async || {
                 until_latest_is(true).await;
                 let health = this.health.lock().clone();
@@ -226,12 +228,14 @@ impl Service {
             );
             types.clear();
         }
+
         let store_added = async {
             while !has_store() {
                 world.sleep(RETRY_DELAY).await;
             }
         };
         self.types.send_replace(Some(types.clone()));
+
         let health = self.health.lock().clone();
         let warning = stay.run_until_cancelled(Box::pin(
             self.warn_of_other_state(types.keys().cloned().collect()),
@@ -246,12 +250,14 @@ impl Service {
             }
             stay.cancel();
         };
+
         let hosting = async {
             if !types.is_empty() {
                 tracing::info!(
                     types = types.keys().cloned().collect::<Vec<_>>().join(", "),
                     "the app hosts actors"
                 );
+
                 let noting = Box::pin(async {
                     if let Some(host) = self.host.upgrade() {
                         self.store.record(&host, &self.actors).await;

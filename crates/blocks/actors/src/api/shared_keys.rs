@@ -54,6 +54,7 @@ impl SharedKeys {
         if self.0.is_empty() {
             return Ok(());
         }
+
         let shared = &find(host)?.actors.shared;
         let claimant = &KeyOwner { actor_type: actor_type.to_owned(), id: id.to_owned() };
         let claim = async |tx: Tx| {
@@ -70,11 +71,13 @@ impl SharedKeys {
                     missing.push((key, expires_at));
                 }
             }
+
             missing
                 .into_iter()
                 .for_each(|(key, expires_at)| tx.put(&KEY_OWNERS, &key, claimant, expires_at));
             Ok::<_, TransactError<StoreFault>>(true)
         };
+
         match Box::pin(shared.space.transact(deadline, claim)).await {
             Ok((true, _)) => Ok(()),
             Ok((false, _)) => Err(Fault::new(

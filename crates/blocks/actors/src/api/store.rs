@@ -87,6 +87,7 @@ impl UsedStore {
                 before.filter(|recorded| is_other_store(recorded, current)),
             )
         };
+
         // New pods rely on the record, so no actor runs before it is written, and a full store takes it too.
         let record = || shared.space.transact(shared.deadline(), swap);
         let before = until_done(&*host.world, "store of actors", record).await.0?;
@@ -116,6 +117,7 @@ impl UsedStore {
                 fault.message().trim_end_matches('.')
             ))
         })?;
+
         match scope.capabilities().check(Feature::Actors) {
             // Without transactions, actors can still read.
             Err(Lacking { capability, .. }) if capability != Capability::Transactions => {
@@ -137,6 +139,7 @@ impl UsedStore {
             return Ok(());
         }
         let Some(name) = self.name() else { return Ok(()) };
+
         let trace = Trace::root(&*host.world, host.settings.sampling_rate.get());
         let answers = match check(actor).and_then(|()| self.open(host, &trace, actor)) {
             Ok(scope) => {
@@ -156,6 +159,7 @@ impl UsedStore {
                 "actors have no state until their store {used} is back, or until a restart"
             );
         };
+
         // It may be another server now, with other values than those that the app has in memory.
         if std::mem::replace(used_settings, settings) != settings {
             actors.mark_all_stale();

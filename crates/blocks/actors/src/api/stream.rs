@@ -68,6 +68,7 @@ impl StreamApp {
             outgoing
                 .try_send(ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {})),
         );
+
         let app = Self {
             host: Arc::downgrade(host),
             store: Arc::clone(store),
@@ -100,6 +101,7 @@ impl StreamApp {
                 FromApp::DeactivateResponse(response) => &response.id,
                 FromApp::RequestFailed(failure) => &failure.id,
             };
+
             let waiting = self.open.lock().remove(id);
             if let Some(caller) = waiting {
                 drop(caller.send(answer));
@@ -183,6 +185,7 @@ fn message(
                         .then(|| ("Dapr-Reentrancy-Id".to_owned(), chain.to_owned())),
                 )
                 .collect();
+
             ToApp::InvokeRequest(pb::SubscribeActorEventsResponseInvokeRequestAlpha1 {
                 id,
                 actor_type,

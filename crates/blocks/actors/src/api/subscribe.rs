@@ -33,6 +33,7 @@ pub(super) async fn subscribe(
             "an app has at most {STREAMS_MAX} streams for actors"
         )));
     }
+
     let first = within(&*x.host.world, x.deadline, incoming.message()).await.unwrap_or(Ok(None))?;
     let Some(FromApp::InitialRequest(first)) = first.and_then(|message| message.request_type)
     else {
@@ -43,6 +44,7 @@ pub(super) async fn subscribe(
     let ended = x.stop.child_token();
     let (app, requests) = StreamApp::new(&x.host, &service.store, ended.clone());
     service.add_stream(Arc::clone(&app), types(&first));
+
     let reading = async move {
         app.read(incoming).await;
         service.streams.send_modify(|all| all.retain(|(other, _)| !Arc::ptr_eq(other, &app)));

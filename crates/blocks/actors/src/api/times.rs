@@ -47,6 +47,7 @@ impl Written {
         }
         let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         let (schedule, repeats) = schedule(self.period.trim())?;
+
         // Zero and minus one millisecond mean "never" to some SDKs.
         let is_never = |text: &String| {
             duration(text.trim_start_matches('-')).is_ok_and(|length| {
@@ -57,12 +58,14 @@ impl Written {
         if ends.as_deref().is_some_and(is_zero_or_negative) {
             return Err(TimesError::NegativeTtl);
         }
+
         let due = non_empty(self.due).map(|due| {
             if due.starts_with('-') && is_zero_or_negative(&due) { "0s".to_owned() } else { due }
         });
         let times = timed(now, WrittenTimes { due, ends }).map_err(TimesError::Time)?;
         let is_cron = schedule.as_ref().is_some_and(|schedule| !schedule.starts_with("@every"));
         let due = times.due.or((!is_cron).then_some(now));
+
         // There is no call at the very end, unless it is the first.
         let ends =
             times.ends.map(|end| if Some(end) > due { Wall(end.0.saturating_sub(1)) } else { end });
@@ -156,6 +159,7 @@ fn times_as_the_sdks_write_them() {
             .map_err(|error| error.to_string())
             .map(|job| (job.next_ms, job.schedule, job.repeats, job.ends_ms))
     };
+
     for (due, period, ends, (next, schedule, repeats, end)) in [
         ("", "", "", (1_000, "", 0, 0)),
         ("0h0m5s0ms0\u{3bc}s", "0h0m0s0ms", "0s", (6_000, "", 0, 0)),
@@ -170,6 +174,7 @@ fn times_as_the_sdks_write_them() {
         assert_eq!(planned(due, period, ends), Ok((next, schedule.to_owned(), repeats, end)));
     }
     assert!(planned("", "1s", "-5s").is_err());
+
     for (due, period, why) in [
         ("soon", "", "\"soon\" is not a time"),
         ("", "R0/PT1S", "repetitions"),

@@ -102,6 +102,7 @@ impl Input for Cron {
             let jobs = self.jobs.clone();
             let handler = Arc::clone(&ticks);
             drop(self.world.spawn("clock", Box::pin(async move { jobs.run(handler, stop).await })));
+
             let mut calls = FuturesUnordered::new();
             loop {
                 tokio::select! {
@@ -139,6 +140,7 @@ impl Ticks {
             })
         };
         let is_in_time = || world.wall().0.saturating_sub(take()) <= MISSED_AFTER_MS;
+
         // A policy's retry may be late, until there is a newer tick.
         let is_latest_retry = || taken.get() == Some(&self.latest_ms.load(SeqCst));
         let is_wanted = || is_latest_retry() || is_in_time();
@@ -147,6 +149,7 @@ impl Ticks {
         if is_received {
             return;
         }
+
         if !is_in_time() {
             tracing::warn!(binding = name, "a cron binding skipped a call: its time has passed");
         } else if let Err(error) = jobs.rewind(JOB, schedule, due).await {
@@ -161,6 +164,7 @@ impl Ticks {
         if due < self.cron.since {
             return Ok(());
         }
+
         self.latest_ms.store(due.0, SeqCst);
         if self.is_waiting.swap(true, SeqCst) {
             let binding = &self.cron.name;

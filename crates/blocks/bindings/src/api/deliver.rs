@@ -79,6 +79,7 @@ pub(super) async fn subscribes(
     if input.is_wanted {
         return Ok(true);
     }
+
     let _in_flight = InFlight::new(&*host.world, "the start of an input binding");
     let due = Deadline::after(&*host.world, PROBE_TIMEOUT);
     if channel.target().protocol.is_grpc() {
@@ -90,6 +91,7 @@ pub(super) async fn subscribes(
             Err(status) => Err(ProbeError::Grpc(Box::new(status))),
         };
     }
+
     let request = Request::builder().method(Method::OPTIONS).uri(path(&input.route));
     let request = request.header(CONTENT_TYPE, names::JSON).body(body::empty());
     let response = channel.probe(request?, due);
@@ -114,6 +116,7 @@ pub(super) async fn deliver(
     let (Some(channel), Some(input)) = (&host.app, &component.input) else {
         return Err(Unhandled::Failed("the app has no port".to_owned()));
     };
+
     let world = &*host.world;
     let name = &component.name;
     let started = Started::now(world);
@@ -124,6 +127,7 @@ pub(super) async fn deliver(
     let mut headers = HeaderMap::new();
     attach(&mut headers, &event.metadata);
     trace.write(&mut headers, host.telemetry.exports());
+
     let route = &*input.route;
     let event = &event;
     let headers = &headers;
@@ -145,10 +149,12 @@ pub(super) async fn deliver(
     };
     let response = response.and_then(|response| response.map_err(|failure| failure.reason));
     WatchedWork::end(work, response.is_err());
+
     let took = started.elapsed(world);
     let outcome = Outcome::of(response.as_ref().err());
     metrics::input_binding_called(&host.metrics, name, response.is_ok(), took);
     super::problems::note(host, name, response.as_ref().err());
+
     let observation = Observation::new(EdgeKind::Trigger, ("", name), took, outcome);
     host.metrics.observe(&Observation { trace: Some(trace.context), ..observation });
     if trace.context.sampled {
@@ -166,6 +172,7 @@ pub(super) async fn deliver(
             links: Vec::new(),
         });
     }
+
     let content = response.map_err(|reason| {
         tracing::warn!(binding = %name, reason, "the app did not handle an event of a binding");
         Unhandled::Failed(reason)
@@ -254,6 +261,7 @@ impl BindingCall<'_> {
         };
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+
         let response = match self.channel.send_admitted(request, due).await {
             Ok(response) => response,
             Err(error) => return self.without_response(&error),
@@ -290,6 +298,7 @@ impl BindingCall<'_> {
         let mut headers = self.headers.clone();
         add_binary(&mut headers);
         *request.metadata_mut() = MetadataMap::from_headers(headers);
+
         let started = Started::now(world);
         let limit = self.host.settings.max_body_bytes;
         let service = AppService::admitted(self.channel, due);
@@ -300,6 +309,7 @@ impl BindingCall<'_> {
         let code = response.as_ref().map_or_else(tonic::Status::code, |_| Code::Ok);
         let method = "/dapr.proto.runtime.v1.AppCallback/OnBindingEvent";
         self.host.metrics.grpc_called(method, code, started.elapsed(world));
+
         let status = match response {
             Ok(response) => return Ok(Ok(ResponseActions::of_grpc(response.into_inner()))),
             Err(status) => status,
@@ -307,6 +317,7 @@ impl BindingCall<'_> {
         if let Some(error) = call_error(&status) {
             return self.without_response(error);
         }
+
         let reason = format!("the app answered {code:?}: {}", status.message());
         let code = u16::try_from(i32::from(code)).unwrap_or_default();
         Ok(Err(DeliveryFailure { class: Class::Grpc(code), reason }))
@@ -390,6 +401,7 @@ impl ResponseActions {
             }
             None => {}
         }
+
         let send = |name: String| {
             let operation = "create".to_owned();
             let data = self.data.clone();
@@ -399,6 +411,7 @@ impl ResponseActions {
         if self.parallel {
             return join_all(self.to.into_iter().map(send)).await.into_iter().collect();
         }
+
         for name in self.to {
             send(name).await?;
         }

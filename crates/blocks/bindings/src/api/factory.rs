@@ -32,6 +32,7 @@ impl Factory for BindingFactory {
         if directions.iter().flatten().any(|word| !["input", "output"].contains(word)) {
             return Err(settings.malformed("direction", "input, output or both").into());
         }
+
         let has = |word| directions.as_ref().is_none_or(|directions| directions.contains(&word));
         let output = if has("output") { output } else { None };
         let input = input.filter(|source| has("input") || source.publishes());

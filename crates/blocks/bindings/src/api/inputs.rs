@@ -83,6 +83,7 @@ impl InputBindings {
         if state.has_left {
             return;
         }
+
         let components = host.components.load();
         state.serving.retain(|name, serving| {
             let current = components.of::<BindingComponent>().get(name);
@@ -97,6 +98,7 @@ impl InputBindings {
             if state.serving.contains_key(name) {
                 continue;
             }
+
             let (health, tasks) = match &state.attached {
                 _ if input.source.publishes() => (None, &self.relays),
                 Some(health) => (health.clone(), &self.tasks),
@@ -188,6 +190,7 @@ impl InputTask {
                 () = until_health(&self.health, Health::Healthy) => {}
                 () = self.stop.cancelled() => return,
             }
+
             let wanted = tokio::select! {
                 wanted = self.is_wanted() => wanted,
                 () = self.stop.cancelled() => return,
@@ -204,6 +207,7 @@ impl InputTask {
                         "app has not subscribed to binding {name}."
                     );
                 }
+
                 let Some(channel) = self.host.upgrade().and_then(|host| host.app.clone()) else {
                     return;
                 };
@@ -214,6 +218,7 @@ impl InputTask {
                     () = self.stop.cancelled() => {}
                 }
             }
+
             if self.stop.is_cancelled() {
                 return;
             }
@@ -229,6 +234,7 @@ impl InputTask {
             if !matches!(answer, Ok(true)) {
                 self.unwanted.cancel();
             }
+
             match answer {
                 Ok(wanted) => return wanted,
                 Err(reason) if backoff.failures() == WARN_AT_ROUND => {
@@ -257,6 +263,7 @@ impl InputTask {
             requests: TaskTracker::new(),
             last_ended: Mutex::default(),
         });
+
         let mut source = input.source.run(Arc::clone(&app) as _);
         tokio::select! {
             reason = &mut source => return Some(reason),
@@ -265,6 +272,7 @@ impl InputTask {
         }
         app.presence.leaving.cancel();
         app.events.close();
+
         let acknowledged = async {
             app.events.wait().await;
             let last_ended = *app.last_ended.lock();

@@ -98,6 +98,7 @@ pub(super) async fn invoke(
         host.metrics.observe(&Observation::refused(EdgeKind::Binding, ("", name), &fault));
         return Err(fault);
     };
+
     let operations = output.operations();
     if !operations.contains(&request.operation.as_str()) {
         let requested = &request.operation;
@@ -110,9 +111,11 @@ pub(super) async fn invoke(
             )
         }));
     }
+
     add_trace(&mut request.metadata, trace);
     let started = host.world.mono();
     let operation = request.operation.clone();
+
     // Without a policy there is one attempt, which can take the request without a copy.
     let is_single_attempt = component.outbound.is_idle();
     let is_repeatable = output.is_repeatable(&request);
@@ -130,6 +133,7 @@ pub(super) async fn invoke(
             result
         }
     };
+
     let class = if is_repeatable { class } else { class_of_unrepeatable };
     let result = component.outbound.run(host, ("Binding", name), deadline, class, attempt).await;
     let took = host.world.mono().since(started);
@@ -140,6 +144,7 @@ pub(super) async fn invoke(
         matches!(result, Ok(Ok(_))),
         took,
     );
+
     let outcome = match &result {
         Ok(answer) => Outcome::of(answer.as_ref().err()),
         Err(gave_up) => Outcome::Failed(gave_up),
@@ -149,6 +154,7 @@ pub(super) async fn invoke(
         trace: Some(trace.context),
         ..Observation::new(EdgeKind::Binding, ("", name), took, outcome)
     });
+
     let result = result.map_err(|gave_up| given_up(failed(&gave_up), &gave_up))?;
     result.map_err(|error| {
         let fault = failed(&error);

@@ -121,6 +121,7 @@ fn failing(host: &Host) -> Vec<ListedProblem> {
     let mut by_binding = failures(host);
     let components = host.components.load();
     by_binding.retain(|name, _| components.of::<BindingComponent>().contains_key(name));
+
     let problem = |(name, failing): (&String, &FailureRun)| {
         ListedProblem::new(
             Severity::Error,

@@ -58,6 +58,7 @@ impl AppCaller {
                     newer = follower.changed() => pending.extend(newer),
                 }
             }
+
             let mut failed = BTreeMap::new();
             for (key, version) in std::mem::take(&mut pending) {
                 if !self.notify(id, &key, &version).await {
@@ -77,6 +78,7 @@ impl AppCaller {
             }
             Err(error) => (error.to_string(), false),
         };
+
         let store = &*self.store;
         if refused {
             tracing::warn!(store, key, answer, "the app rejected a configuration update");
@@ -96,6 +98,7 @@ impl AppCaller {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = path.parse().unwrap_or_default();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(names::JSON));
+
         let deadline = Deadline::after(&*self.world, CALLBACK_TIMEOUT);
         let status = self.app.send(request, deadline).await?.status();
         self.metrics.app_called(&Served {

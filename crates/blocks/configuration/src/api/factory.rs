@@ -26,6 +26,7 @@ impl Factory for ConfigurationFactory {
         } else {
             (CONFIGURATION_CAPABILITIES, AnyStore::Embedded(embedded.with_last_known()))
         };
+
         let configuration = ConfigurationComponent { name: spec.name.into(), store, flags };
         assembly.built.insert(spec.name.to_owned(), Arc::new(configuration));
         Ok(owned(capabilities))

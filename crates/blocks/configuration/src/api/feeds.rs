@@ -133,6 +133,7 @@ mod tests {
             let again = open(callback(&["b", "a"])).unwrap_err();
             assert_eq!(again, OpenFeedError::Open(first.id.clone()));
         }
+
         let _other = open(callback(&["a"])).unwrap();
         assert!(feeds.end(&first.id) && first.ended.is_cancelled());
         let again = open(callback(&["a", "b"])).unwrap();

@@ -85,6 +85,7 @@ mod tests {
             |values| AnyStore::External { store: Arc::new(Fixed(values)), world: world.clone() };
         let embedded = Store::new(Space::new(Memory::new(world.clone()), world.clone()), "store");
         embedded.apply(&[Change::set("a", "3")], &Signature::default(), soon()).await.unwrap();
+
         let store = external(&[("a", "1"), ("b", "1"), ("c", "1")]);
         let (reloads, stores) = watch::channel(Stores::new());
         let follower = store.follow(&[]).await.unwrap();

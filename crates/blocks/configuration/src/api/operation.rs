@@ -87,6 +87,7 @@ impl ConfigurationStore<'_> {
         if host.settings.app.is_grpc() {
             return Err(refused("an app that speaks gRPC subscribes over gRPC"));
         }
+
         let follower = self.follower(keys).await?;
         let callback =
             Callback { name: Arc::clone(&component.name), keys: keys.iter().cloned().collect() };
@@ -96,6 +97,7 @@ impl ConfigurationStore<'_> {
                 Err(OpenFeedError::Open(id)) => return Ok(id),
                 Err(OpenFeedError::TooMany) => return Err(too_many()),
             };
+
         let id = feed.id.clone();
         let caller = AppCaller {
             world: Arc::clone(&host.world),

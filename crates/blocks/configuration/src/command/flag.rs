@@ -169,6 +169,7 @@ pub(super) async fn run(args: FlagArgs, context: Context) -> Outcome {
         let signature = FlagChangeQuery { author, note, ..FlagChangeQuery::default() };
         Ok(FlagEditor { client: client(options.target)?, signature })
     };
+
     match args.subcommand {
         FlagCommand::List { output, target } => {
             let client = client(target)?;
@@ -254,6 +255,7 @@ impl FlagEditor {
         };
         let mut flag = Json::rounded(&old);
         change(&mut flag);
+
         // No edit changes the variants, whose numbers must not be rounded.
         let flag = match &old["variants"] {
             variants if variants.is_null() => Json::from(flag),
@@ -304,6 +306,7 @@ fn roll_out(flag: &mut Value, variant: &str, steps: Vec<Value>) {
     {
         return;
     }
+
     let variants = flag.get("variants").and_then(Value::as_object);
     let variants =
         variants.map_or(vec!["off", "on"], |by_name| by_name.keys().map(String::as_str).collect());
@@ -356,6 +359,7 @@ fn list_row(listed: &ListedFlag, percent: Option<f64>) -> Value {
     if let Some(rules) = flag["rules"].as_array() {
         serves = format!("{} rules, else {serves}", rules.len());
     }
+
     if flag["rollout"]["stopped"].is_object() {
         serves.push_str(", a roll-out was stopped");
     } else if let Some(variant) = flag["rollout"]["variant"].as_str() {
@@ -363,6 +367,7 @@ fn list_row(listed: &ListedFlag, percent: Option<f64>) -> Value {
         let pause = if flag["enabled"] == false { " (paused)" } else { "" };
         serves = format!("{serves}, rolling out {variant}{share}{pause}");
     }
+
     json!({
         "name": listed.name,
         "enabled": flag["enabled"],

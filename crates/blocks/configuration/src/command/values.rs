@@ -146,6 +146,7 @@ pub async fn run(subcommand: ConfigCommand, context: Context) -> Outcome {
                     })?
                 }
             };
+
             let restore = Some(Number::Number(version));
             let changes = vec![ChangeBody { key, restore, ..ChangeBody::default() }];
             commit(&store, changes, &options, &context).await?;

@@ -277,6 +277,7 @@ impl Flags {
         {
             rollout.resume(paused, self.store.space().now());
         }
+
         let mut started = None;
         if let Some(rollout) = document.rollout.as_mut().filter(|rollout| rollout.started.is_none())
         {
@@ -285,6 +286,7 @@ impl Flags {
         }
         document.check_rollout()?;
         Flag::compile(name, 0, document.clone())?;
+
         let text = document.to_text();
         self.current().await?.check_room(name, text.len())?;
         let change = Change { expected, ..Change::set(name, text) };

@@ -161,6 +161,7 @@ impl Flag {
                 Ok(Choice::Split(shares.collect::<Result<_, BadDocument>>()?))
             }
         };
+
         let rules = document.rules.iter().map(|rule| {
             let condition = Condition::compile(&rule.condition, VARIABLE)?;
             Ok((condition, choice(&rule.serve)?))
@@ -175,6 +176,7 @@ impl Flag {
                 plan: plan.clone(),
             })
         };
+
         let rollout = document.rollout.as_ref().map(staged).transpose()?;
         let default = choice(&document.default)?;
         let off = document.off_variant().map(&index_of).transpose()?;

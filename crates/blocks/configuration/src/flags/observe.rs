@@ -44,6 +44,7 @@ impl Flags {
                 tally.failed += 1;
             }
         }
+
         if !observed.tallies.is_empty() && !std::mem::replace(&mut observed.reporting, true) {
             let reporting = report_observed(Arc::downgrade(self));
             drop(self.store.space().world().spawn("outcomes of flags", Box::pin(reporting)));
@@ -93,6 +94,7 @@ async fn report_observed(flags: Weak<Flags>) {
             return;
         };
         world.sleep(REPORT_INTERVAL).await;
+
         let Some(flags) = flags.upgrade() else { return };
         let tallies = flags.take_observed();
         if tallies.is_empty() {

@@ -49,16 +49,19 @@ impl Flags {
         if under_way {
             self.add(name, rollout, reported).await?;
         }
+
         let mut sums = self.outcomes(name, rollout).await?;
         if !under_way || !judge(sums.treated, sums.others) {
             return Ok(sums);
         }
+
         let share =
             |tally: Tally| format!("{:.1} % of {}", tally.failure_rate() * 100.0, tally.count());
         let treated = share(sums.treated);
         let others = share(sums.others);
         let why = format!("{:?} failed for {treated}, the others for {others}", rollout.variant);
         tracing::warn!(flag = name, why, "a roll-out is stopped");
+
         let stopped = Some(Stopped { at: now.0, why: why.clone() });
         let mut document = document.clone();
         document.rollout = Some(Rollout { stopped, ..rollout.clone() });
@@ -99,6 +102,7 @@ impl Flags {
                 *count = OUTCOMES.decode(value.bytes).map_err(crate::GetError::from)?.0;
             }
         }
+
         let [succeeded, failed, others_succeeded, others_failed] = counts;
         Ok(Outcomes {
             treated: Tally { succeeded, failed },
@@ -127,9 +131,11 @@ impl Flags {
                 }
             }
         }
+
         if writes.is_empty() {
             return Ok(());
         }
+
         // A power cut may lose the latest outcomes; that is no reason to make apps wait for the disk.
         let space = self.store.space().clone().with_durability(Durability::Relaxed);
         space.write(writes).await.map_err(ApplyError::from)?;

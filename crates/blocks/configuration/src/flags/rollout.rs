@@ -172,6 +172,7 @@ mod tests {
         let mut plan = plan();
         let at = |plan: &Rollout, seconds: u64| plan.percent(Wall(1_000_000 + seconds * 1_000));
         assert!(plan.percent(Wall(999_000)).abs() < 1e-9);
+
         for (seconds, percent) in
             [(0, 5.0), (59, 5.0), (60, 50.0), (659, 50.0), (660, 100.0), (1 << 40, 100.0)]
         {
@@ -182,6 +183,7 @@ mod tests {
                 [usize::from(seconds >= 60) + usize::from(seconds >= 660)];
             assert_eq!(plan.since(now), since);
         }
+
         plan.stopped = Some(Stopped { at: 1_070_000, why: String::new() });
         assert!(at(&plan, 100).abs() < 1e-9);
         assert_eq!(plan.since(Wall(9_000_000)), 1_060_000);
@@ -221,6 +223,7 @@ mod tests {
             } else {
                 tally.succeeded += 1
             }
+
             if judge(treated, others) {
                 return Some(treated.count());
             }

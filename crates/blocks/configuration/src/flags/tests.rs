@@ -40,6 +40,7 @@ fn rules_come_first_and_the_kill_switch_before_them() {
         ],
         "default": "small",
     });
+
     let rules = flag(&document);
     let some = |name: &str| Some(name.to_owned());
     assert_eq!(
@@ -48,6 +49,7 @@ fn rules_come_first_and_the_kill_switch_before_them() {
     );
     assert_eq!(evaluate_for(&rules, &json!({})), (some("small"), Reason::Default));
     assert_eq!(evaluate_for(&rules, &Value::Null), (some("small"), Reason::Default));
+
     let pro = json!({ "plan": "pro", "targetingKey": "ann" });
     assert_eq!(evaluate_for(&rules, &pro), (some("small"), Reason::Split));
     let anonymous = json!({ "plan": "pro" });
@@ -58,6 +60,7 @@ fn rules_come_first_and_the_kill_switch_before_them() {
         evaluate_for(&flag(&document), &json!({ "country": "BE" })),
         (None, Reason::Disabled)
     );
+
     document["off"] = "none".into();
     assert_eq!(evaluate_for(&flag(&document), &json!({})), (some("none"), Reason::Disabled));
     assert_eq!(evaluate_for(&flag(&json!({})), &json!({})), (some("off"), Reason::Static));
@@ -81,6 +84,7 @@ fn invalid_documents_and_targets_are_rejected() {
     assert_eq!(error_of(json!({ "variants": {} })), BadDocument::Variants);
     assert_eq!(error_of(json!({ "default": { "on": 0 } })), BadDocument::Shares);
     assert_eq!(error_of(json!({ "default": { "on": -1, "off": 2 } })), BadDocument::Shares);
+
     let rule = json!({ "if": "user.x", "serve": "on" });
     assert!(
         error_of(json!({ "rules": [rule] })).to_string().contains("the only variable is `context`")
@@ -174,6 +178,7 @@ async fn a_change_reaches_every_process_that_has_the_flags() {
     let version = put(&here, json!({ "default": "on" }), Some(version)).await.unwrap();
     assert_eq!(served(&there, version).await.as_deref(), Some("on"));
     assert_eq!(served(&here, version).await.as_deref(), Some("on"));
+
     let late = put(&there, json!({}), Some(1)).await;
     assert!(matches!(late, Err(FlagError::Apply(ApplyError::Version { found: 2, .. }))));
     assert!(store.get(&[]).await.unwrap().is_empty(), "flags are no keys of the store");
@@ -236,6 +241,7 @@ async fn roll_out_pauses_while_its_flag_is_off() {
             wait(59).await;
             assert_percent(resumed).await;
         }
+
         // An edit of an enabled flag does not repeat the step.
         edit("owner", json!("search")).await;
         wait(2).await;
@@ -265,6 +271,7 @@ async fn report_stops_a_roll_out_that_fails_more() {
     roll_out(&flags, json!([{ "percent": 50, "seconds": 60 }, { "percent": 100 }])).await;
     let report = |on, off| report(&flags, on, off);
     assert!(!report((500, 5), (500, 5)).await.stopped);
+
     let sums = report((400, 100), (495, 5)).await;
     assert!(sums.stopped, "{sums:?}");
     assert_eq!((sums.treated.count(), sums.others.failed), (1_005, 10));
@@ -273,6 +280,7 @@ async fn report_stops_a_roll_out_that_fails_more() {
     assert!(why.contains("failed for 10.4 % of 1005"), "{why}");
     assert_eq!((version.number, version.author.as_str()), (2, "roll-out"));
     assert_eq!(served(&flags, 2).await.as_deref(), Some("off"));
+
     // Late outcomes are not counted, and do not stop it again.
     assert_eq!(report((0, 9), (9, 0)).await, sums);
     assert_eq!(flags.read("f").await.unwrap().1.number, 2);
@@ -340,6 +348,7 @@ async fn observed_outcomes_stop_a_roll_out() {
     flags.observe("f=on", false);
     roll_out(&flags, json!([{ "percent": 50, "seconds": 60 }, { "percent": 100 }])).await;
     assert!(served(&flags, 1).await.is_some());
+
     // Unknown flags, unknown variants and malformed entries are not counted.
     flags.observe("f=purple, g=on, f, =, ,f==on", false);
     assert!(flags.observed.lock().tallies.is_empty());
@@ -350,6 +359,7 @@ async fn observed_outcomes_stop_a_roll_out() {
     while flags.read("f").await.unwrap().0.rollout.unwrap().stopped.is_none() {
         store_world(&flags).sleep(Duration::from_millis(100)).await;
     }
+
     let sums = report(&flags, (0, 0), (0, 0)).await;
     assert_eq!((sums.treated.failed, sums.others.succeeded), (40, 40));
     // The reporting task has ended.
@@ -364,6 +374,7 @@ fn what_is_served_may_be_a_boolean_or_quoted_shares() {
     assert_eq!(read(json!(false)), Ok(Document::default()));
     let shares = read(json!({ "on": 12.5, "off": 80 })).unwrap();
     assert_eq!(read(json!({ "on": "12.5", "off": "80 %" })), Ok(shares));
+
     for (bad, cause) in [
         (json!({ "on": "half" }), r#"the share of "on" must be a number, not "half""#),
         (json!({ "on": "NaN" }), "must be a number"),

@@ -44,6 +44,7 @@ async fn reads_and_subscriptions_go_on_without_the_store_and_catch_up() {
         let began = world.mono();
         assert_eq!(shown(&any.get(&[]).await.unwrap()), "a=2 b=1");
         assert!(world.mono().since(began) <= SECOND);
+
         let changes = [Change::set("a", "3"), Change::new("b", Action::Forget)];
         apply(&elsewhere, &changes).await.unwrap();
         world.sleep(600 * SECOND).await;

@@ -92,11 +92,13 @@ async fn create(
             "a token needs a name of up to 100 bytes, other than admin and terminal",
         ));
     }
+
     let lifetime =
         spellings::duration(&lifetime).map_err(|error| malformed(&format!("lifetime: {error}")))?;
     if lifetime < Duration::from_secs(1) || lifetime > LIFETIME_MAX {
         return Err(malformed("a token lasts from 1s to 3650d"));
     }
+
     let secret = new_secret()
         .ok_or_else(|| Fault::new(&catalogue::INTERNAL, "the system has no random bytes"))?;
     let now = x.host.world.wall();

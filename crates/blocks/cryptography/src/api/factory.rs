@@ -30,6 +30,7 @@ impl Factory for CryptoFactory {
                 opened.map_err(|why| settings.malformed("path", &format!("a folder ({why})")))?,
             )
         };
+
         let outbound = assembly.policy(name, ComponentBlock::Crypto, Direction::Outbound)?;
         let keys = CryptoComponent { name: name.into(), keys, outbound };
         assembly.built.insert(name.to_owned(), Arc::new(keys));
@@ -52,6 +53,7 @@ fn key_set(
         let fetch = document_at(assembly, Arc::new(url), timeout)?;
         return Ok(KeySet::new(fetch, fresh_for, world));
     }
+
     let document = spellings::base64(text).unwrap_or_else(|| text.as_bytes().to_vec());
     if document.trim_ascii_start().starts_with(b"{") {
         let checked = KeySet::check(&document);
@@ -60,6 +62,7 @@ fn key_set(
         let fetch: Fetch = Arc::new(move || Box::pin(std::future::ready(Ok(document.clone()))));
         return Ok(KeySet::new(fetch, Duration::MAX, world));
     }
+
     let path = file_of(assembly.runtime.folder(), component, text);
     let read = move || fs::read(&path).map_err(|error| KeySetError::File(path.clone(), error));
     let checked = read().and_then(|document| KeySet::check(&document));

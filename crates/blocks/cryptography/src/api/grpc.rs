@@ -41,6 +41,7 @@ async fn encrypt(
             return Err(incomplete(&what).into());
         }
     }
+
     let encryption = Encryption {
         key: &options.key_name,
         wrapping: &options.key_wrap_algorithm,
@@ -48,6 +49,7 @@ async fn encrypt(
         omit_key: options.omit_decryption_key_name,
         decryption_key: &options.decryption_key_name,
     };
+
     let component = find(&x.host, &options.component_name)?;
     let (head, segments) = component.seal(&x.host, encryption, x.deadline).await?;
     let rest = incoming.map_ok(|message| (message.options.is_some(), message.payload));
@@ -79,6 +81,7 @@ async fn decrypt(
     };
     let mut segments = component.open(&x.host, head, &options.key_name, x.deadline).await?;
     segments.push(&content);
+
     let response = numbered(transformed(segments, pieces));
     let response = response.map_ok(|payload| pb::DecryptResponse { payload: Some(payload) });
     Ok(Response::new(response.boxed()))

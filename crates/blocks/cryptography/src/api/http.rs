@@ -47,6 +47,7 @@ async fn encrypt(x: &Exchange<'_>, request: Request<'_, Encrypt>) -> Result<Cont
         omit_key,
         decryption_key: header(x, "dapr-decryption-key-name"),
     };
+
     let (head, segments) = component.seal(x.host, encryption, x.deadline).await?;
     let content = request.bytes().await?;
     transformed(BytesMut::from(head), segments, content)

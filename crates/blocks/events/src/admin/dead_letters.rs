@@ -170,6 +170,7 @@ impl Broker {
         } else if candidate.stored.blob.is_some() {
             *scanned += DOWNLOAD_COST;
         }
+
         match self.payload(candidate).await {
             Ok(data) if crate::text_search::contains(&data, text) => Ok(letter),
             Ok(_) | Err(DeadLetterError::Blob(BlobError::Lost(_))) => Ok(None),
@@ -207,6 +208,7 @@ impl Broker {
             }
             left.into_iter().map(of_id).collect()
         };
+
         let mut bytes = 0;
         let mut scanned = 0;
         for range in ranges {
@@ -260,6 +262,7 @@ impl Broker {
         if to_group.is_none() && *action != DeadLetterAction::Discard {
             self.leave_out_replaced(&mut letters).await?;
         }
+
         let mut done = Moved { next, stayed: listed - letters.len(), ..Moved::default() };
         let mut rest = &letters[..];
         while !rest.is_empty() {
@@ -276,6 +279,7 @@ impl Broker {
             done.stayed += stayed;
             rest = others;
         }
+
         if done.moved > 0 {
             self.sweeper.request(topic.into());
         }
@@ -338,6 +342,7 @@ impl Broker {
                     slot.insert(tx.get_raw(&keys.group).await?.map(|_| keys));
                 }
             }
+
             for letter in batch {
                 let key = stamped(&keys.messages, letter.stamp);
                 // Another operator may have been faster.
@@ -345,6 +350,7 @@ impl Broker {
                 if stored == 0 {
                     continue;
                 }
+
                 if let DeadLetterAction::Redrive { delay, pause, data } = action {
                     let Notes { topic, group, event, .. } = &letter.notes;
                     let event = parse_id(event).filter(|event| *event != Stamp::default());
@@ -354,6 +360,7 @@ impl Broker {
                     };
                     let turn = u32::try_from(before + moved).unwrap_or(u32::MAX);
                     let wait = delay.saturating_add(pause.saturating_mul(turn));
+
                     // After a replay or a rename, the group may be retrying the event, and later ones of its key wait for that.
                     let pending = tx.get_raw(&stamped(&group.attempts, event)).await?;
                     let pending =
@@ -364,6 +371,7 @@ impl Broker {
                         .for_each(|write| tx.write(write));
                 }
                 tx.write(Write::Put { key, value: Bytes::new(), expires_at: None });
+
                 let is_weighed = trim.weighed_to.is_some_and(|to| letter.stamp <= to.into());
                 if is_weighed && letter.stamp > trim.floor.into() {
                     let stored = u64::try_from(stored).unwrap_or(u64::MAX);
@@ -371,6 +379,7 @@ impl Broker {
                 }
                 moved += 1;
             }
+
             if trim.weight != weight {
                 let key = keys.trim.clone();
                 let value = trim.encode_record();

@@ -36,6 +36,7 @@ impl Broker {
             if tx.get_raw(&of_group.group).await?.is_some() {
                 return Ok(());
             }
+
             // Reading this makes the commit conflict with one that deletes messages.
             let trim = tx
                 .get_raw(&of_topic.trim)
@@ -46,6 +47,7 @@ impl Broker {
                 .end_of_history(&of_topic, trim.unwrap_or_default(), tx.read_revision(), since)
                 .await;
             let Some(cursor) = end.map_err(TransactError::Refused)? else { return Ok(()) };
+
             let registered = Group { registered_at_ms: space.world().wall().0, ..Group::default() };
             for (key, value) in [
                 (&of_group.group, registered.encode_record()),
@@ -81,6 +83,7 @@ impl Broker {
             return Ok(None);
         }
         names.retain(|name| is_meant(name));
+
         let mut furthest = None;
         for name in names {
             let keys = GroupKeys::new(self.name(), topic, &name);
@@ -130,6 +133,7 @@ impl Broker {
         if !was_read && snapshot.get(&keys.kept).await?.is_none() {
             return Ok(None);
         }
+
         let last = snapshot.scan(&keys.all(), 1, Direction::Backward).await?.entries.pop();
         let last = last.map(|entry| stamp_of(&entry.key)).transpose()?.unwrap_or_default();
         let tally = snapshot

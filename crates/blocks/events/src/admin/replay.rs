@@ -171,6 +171,7 @@ impl Broker {
                 CursorMove::Outdated => {}
             }
         };
+
         if *place == Place::End {
             let attempts = KeyRange::prefix(of_group.attempts.clone());
             let skipping = remove_parked(space, &of_group, attempts, |stamp, parked| {
@@ -178,6 +179,7 @@ impl Broker {
             });
             skipping.await.map_err(StoreError::from)?;
         }
+
         // A group without consumers has no dispatcher that would ask for this.
         self.sweeper.request(topic.into());
         let snapshot = space.snapshot(Level::Linearizable).await.map_err(StoreError::from)?;
@@ -216,6 +218,7 @@ impl Broker {
             tx.making_room();
             Ok::<_, TransactError<StoreError>>(true)
         };
+
         let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
         let (exists, _) = space.transact(deadline, body).await.map_err(StoreError::from)?;
         if exists { Ok(()) } else { Err(no_group(topic, group)) }
@@ -235,6 +238,7 @@ impl Broker {
         if *place == Place::Start {
             return Ok(Location { trim, floor, offset });
         }
+
         let mut scan = Scan::new(&*snapshot, &STORED_MESSAGES, keys.between(floor, None));
         while let Some(row) = scan.next().await.map_err(StoreError::from)? {
             let stamp = row.key.3;
@@ -281,6 +285,7 @@ async fn set(
             // Compaction may have deleted earlier messages, which would make the offset wrong.
             return Ok(CursorMove::Outdated);
         }
+
         // Skip messages that were deleted meanwhile.
         let (gone, count) = trim.start();
         let (floor, settled) = if gone > floor { (gone, count) } else { (floor, offset) };
@@ -289,6 +294,7 @@ async fn set(
             tx.write(Write::Put { key: key.clone(), value, expires_at: None });
         };
         put(&of_group.cursor, cursor.encode_record());
+
         // The sweeper assumes that cursors only advance. Rewriting the group's record makes its running commit
         // conflict.
         let mut group = Group::decode_record(registered.bytes)?;
@@ -296,6 +302,7 @@ async fn set(
             group.unreached_since_ms = group.reads_since().0;
             group.reached = Some(old);
         }
+
         // It always grows, so that no delivery from before the replay is adopted.
         group.replayed_at_ms = space.world().wall().0.max(group.reads_since().0 + 1);
         group.skipped_to = (*place == Place::End).then(|| floor.into());
@@ -307,6 +314,7 @@ async fn set(
                 tx.write(Write::DeleteRange { range: KeyRange::prefix(prefix.clone()) });
             }
         }
+
         put(&of_group.group, group.encode_record());
         if let Some(claim) = tx.get_raw(&of_group.claim).await? {
             put(&of_group.ended_claim, claim.bytes);

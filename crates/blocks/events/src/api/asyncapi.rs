@@ -125,6 +125,7 @@ async fn get(
             .insert(format!("receive {} {}", subscription.pubsub_name, subscription.topic), action);
         channel(&mut channels, &subscription.topic);
     }
+
     for (name, component) in x.host.components.load_full().of::<PubsubComponent>() {
         let AnyBroker::Embedded(broker) = &component.broker else { continue };
         for stats in broker.stats().await.map_err(|error| unreadable(&error))? {
@@ -135,6 +136,7 @@ async fn get(
             }
         }
     }
+
     if let Some(checker) = Checker::of(x.host)
         && let Err(error) = add_messages(checker.registry(), &mut channels).await
     {

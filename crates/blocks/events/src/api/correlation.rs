@@ -23,6 +23,7 @@ pub(super) fn baggage_of(event: &Envelope) -> Option<String> {
         &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':').remove(b'@');
     let baggage = event.text(BAGGAGE);
     let Some(correlation) = event.text(CORRELATION_ID) else { return baggage };
+
     let others =
         baggage.iter().flat_map(|header| header.split(',')).filter(|entry| own(entry).is_none());
     let mut entries: Vec<_> = others.filter(|entry| !entry.is_empty()).map(str::to_owned).collect();

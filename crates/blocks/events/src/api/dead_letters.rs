@@ -103,6 +103,7 @@ async fn list(
         after: text_of(&query.after),
         ..SelectionBody::default()
     };
+
     let filter = selection.filter(&*x.host.world)?;
     let page = embedded.broker.dead_letters(&topic, &filter, limit.unwrap_or(PAGE)).await;
     let page = page.map_err(|error| fault(&error))?;
@@ -182,6 +183,7 @@ async fn settle(
             "other apps may have dead letters here too: select those for another group by their old group, or by ids",
         ));
     }
+
     let action = if redrive {
         let data = match selection.data.take() {
             Some(data) => Some(edited(x, &embedded, &topic, &filter, &data).await?),
@@ -198,6 +200,7 @@ async fn settle(
     } else {
         DeadLetterAction::Discard
     };
+
     let limit = selection.limit.unwrap_or(DEAD_LETTERS_MAX);
     let done = embedded
         .component
@@ -208,6 +211,7 @@ async fn settle(
     if let ([id], 0, 0) = (&filter.ids[..], done.moved, done.stayed) {
         return Err(not_found(id));
     }
+
     let verb = if redrive { "redriven" } else { "discarded" };
     tracing::info!(%pubsub, %topic, count = done.moved, "dead letters were {verb} by an operator");
     Ok(done)
@@ -229,6 +233,7 @@ async fn edited(
     let letter = page.letters.first().ok_or_else(|| not_found(id))?;
     // Editing an event counts as publishing one.
     embedded.may_publish(x.host, &letter.notes.topic)?;
+
     let published = embedded.broker.payload(letter).await.map_err(|error| fault(&error))?;
     if is_content_type(&letter.content_type, envelope::CONTENT_TYPE)
         && let Ok(mut event) = Envelope::parse(&published)
@@ -242,6 +247,7 @@ async fn edited(
         }
         return Ok(event.to_json());
     }
+
     // Other payloads than JSON are shown, and given, as a string.
     let is_json = envelope::Form::of(&letter.content_type) == envelope::Form::Json
         && serde_json::from_slice::<&RawValue>(&published).is_ok();

@@ -31,6 +31,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
                 let what = "the app did not say all that it subscribes to";
                 ListedProblem::new(Severity::Warning, "subscription-failing", &app, what)
             };
+
             problems.push(problem.since(*since).cause(cause).next(command_line(
                 "metadata",
                 &[],
@@ -43,6 +44,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             },
         ));
     }
+
     problems.extend(Subscriptions::without_port(host).iter().map(|subscription| {
         let what = format!(
             "the subscription to {}/{} gets no events",
@@ -100,6 +102,7 @@ pub(crate) fn of_broker(
             }
             _ => return None,
         };
+
         let problem =
             ListedProblem::new(Severity::Error, kind, app, what).since(*since).cause(cause);
         Some(problem.next("outrigger trace --failed").about("target", name))

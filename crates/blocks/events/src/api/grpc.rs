@@ -81,6 +81,7 @@ async fn publish_all(
         let content_type = entry.content_type;
         events.push(NewMessage { data, content_type, metadata, ..NewMessage::default() });
     }
+
     // Any failure is an error, as in Dapr: an app that looks for no failed entries would take a response for success.
     topic
         .publish_all_once((key, events), &x.trace, x.deadline)
@@ -117,10 +118,12 @@ async fn subscribe(
     let host = &x.host;
     let mut incoming = request.into_inner();
     let (pubsub, opening) = initial(&*host.world, &mut incoming).await?;
+
     // A stream that opens with the runtime must not get events before the rollouts are read.
     drop(outrigger_server::calls::presence::standby(host).await);
     let (events, verdicts) = open(host, &pubsub, &opening).await?;
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
+
     let by_app = Arc::<EndedByApp>::default();
     let listening =
         x.stop.clone().run_until_cancelled_owned(listen(incoming, verdicts, Arc::clone(&by_app)));

@@ -119,6 +119,7 @@ async fn one(x: &Exchange<'_>, request: Request<'_, PublishEvent>) -> Result<Emp
         }
         metadata.entry(format!("{}{name}", names::CLOUD_EVENT_METADATA)).or_insert(value);
     }
+
     let event = NewMessage { data, content_type, metadata, ..NewMessage::default() };
     topic.publish_once((RequestKey::of_http(x)?, event), x.trace, x.deadline).await?;
     Ok(Empty)
@@ -137,6 +138,7 @@ async fn bulk(
             topic.fault(&codes::PUBSUB_UNMARSHAL_EVENTS, message)
         })
     });
+
     let entries = reading.await?;
     let (ids, events) = events(&topic, &entries, &x.metadata())?;
     match topic.publish_all_once((RequestKey::of_http(x)?, events), x.trace, x.deadline).await {
@@ -151,6 +153,7 @@ fn refused(failure: NotPublished, ids: &[&str]) -> Result<BulkPublishFailure, Fa
     if fault.code() != codes::PUBSUB_PUBLISH.code {
         return Err(fault);
     }
+
     let failed = |(at, id): (usize, &&str)| {
         let error = match results.get(at) {
             Some(result) => result.as_ref().err()?.to_string(),
@@ -212,6 +215,7 @@ fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), P
     if form == Form::Json {
         return Ok((json, content_type.to_owned()));
     }
+
     let text = text.map_err(|_| PayloadError::NotAString(content_type.to_owned()))?;
     if form == Form::Base64 {
         let bytes =

@@ -61,6 +61,7 @@ pub(super) fn add_adoption(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Resu
         let why = format!("the files still have a component {name}, whose events it would take");
         return Err(spec.settings.unusable(Adopts::SETTING, &why).into());
     }
+
     let former = if is_embedded {
         Former { name, app: Some(assembly.storage_name()) }
     } else {
@@ -134,6 +135,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
             names.remove(&served.name);
         }
     }
+
     let mut backlogs = Vec::new();
     for stored in names.iter().filter(|name| !name.starts_with(OUTBOX)) {
         let owner = match stored.rsplit_once('/') {
@@ -150,6 +152,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         let (adoptable, others): (Vec<_>, Vec<_>) =
             first.iter().partition(|row| former.yields(&row.value));
         let groups = survey::groups(&*snapshot, Some(stored)).await?;
+
         // An embedded broker is shared. Its other events concern the apps that have used it.
         let has_used = is_adopted
             || brokers.contains_key(stored)
@@ -173,6 +176,7 @@ pub(crate) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         } else {
             continue;
         };
+
         let place = if owner.is_embedded { Place::Embedded } else { Place::External(None) };
         let queue = Queue { name: owner.name, content: Content::Delayed(place) };
         backlogs.push(Backlog { queue, work, remedy });

@@ -149,6 +149,7 @@ mod tests {
         let at = [("deliverAt", "2026-01-01T01:00:00+01:00")];
         assert_eq!(time(&at), Ok(Some(now)));
         assert_eq!(time(&[("deliverAt", "1999-01-01T00:00:00Z")]), Ok(Some(Wall(915_148_800_000))));
+
         for bad in [
             &[("deliverAfter", "soon")][..],
             &[("deliverAfter", "-1s")],

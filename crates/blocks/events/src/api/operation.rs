@@ -145,6 +145,7 @@ impl<'a> Topic<'a> {
             let message = format!("topic is empty in pubsub {pubsub}");
             return Err(topic.fault(&codes::TOPIC_EMPTY, message));
         }
+
         if !topic.component.can_publish(&host.app_id, name) {
             let message = format!(
                 "topic {name} is not allowed for app id {}{}",
@@ -153,6 +154,7 @@ impl<'a> Topic<'a> {
             );
             return Err(topic.fault(&codes::PUBSUB_FORBIDDEN, message).with("topic", name));
         }
+
         if topic.component.streams.contains(name) != has_streams {
             return Err(topic.of_other_kind(has_streams));
         }
@@ -223,6 +225,7 @@ impl<'a> Topic<'a> {
                 let publishing = Box::pin(self.publish_all(self.of_batch(event)?, trace, deadline));
                 return publishing.await.map_err(|failure| failure.fault);
             }
+
             let types = EventTypes::of(std::slice::from_ref(&event));
             let message = self.checked(event, trace, Self::invalid_event).await?;
             let (result, took) = self.append(vec![message], deadline).await;
@@ -294,6 +297,7 @@ impl<'a> Topic<'a> {
                 let message = format!("could not read the events for topic {}: {why}", self.name);
                 self.fault(&codes::PUBSUB_UNMARSHAL_EVENTS, message)
             })?;
+
         let event = |(index, event): (usize, &&RawValue)| NewMessage {
             data: batch.data.slice_ref(event.get().as_bytes()),
             content_type: envelope::CONTENT_TYPE.to_owned(),
@@ -315,6 +319,7 @@ impl<'a> Topic<'a> {
         let count = messages.len();
         let (result, took) = self.append(messages, deadline).await;
         self.observe(&types, trace, took, result.as_ref().err().map(|failure| &failure.fault));
+
         let in_part = |failure: &NotPublished| failure.results.iter().flatten().count();
         let published = result.as_ref().map_or_else(in_part, |()| count);
         let component = &self.component.name;
@@ -349,6 +354,7 @@ impl<'a> Topic<'a> {
             Some(checker) => checker.subject(&self.name).await,
             None => Ok(None),
         };
+
         if let Some(subject) = subject.map_err(mismatch)?
             && !self.is_tombstone(&event)
         {
@@ -363,6 +369,7 @@ impl<'a> Topic<'a> {
                     })?
                 }
             };
+
             let checked = schema_check::check(&subject, &event.data, envelope, declared.as_deref());
             version = match checked {
                 // The broker's connector encodes it. Like a serializer's output, it is not upcast.
@@ -376,6 +383,7 @@ impl<'a> Topic<'a> {
                 checked => checked.map_err(mismatch)?,
             };
         }
+
         let mut message = self.message(event, trace, refused)?;
         // The version that the publisher declared is never stored, only the checked one.
         message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
@@ -479,6 +487,7 @@ impl<'a> Topic<'a> {
             result.is_ok(),
             took,
         );
+
         // A transaction that was refused, as for its etag, has not tried to publish.
         if !result.as_ref().is_err_and(|fault| fault.http().is_client_error()) {
             self.observe(types, trace, took, result.as_ref().err());
@@ -521,6 +530,7 @@ impl<'a> Topic<'a> {
             self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
         delivery_options.removes =
             !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
+
         // An event that is published again may still have the mark.
         metadata.remove(WAS_DATED);
         if self.component.broker.is_external() {
@@ -533,6 +543,7 @@ impl<'a> Topic<'a> {
             // Apps share an embedded broker. If it is replaced, each adopts its own events, whatever their `source` says.
             metadata.insert(PUBLISHER.to_owned(), self.component.app.clone().into());
         }
+
         if raw {
             // Without an envelope the trace context goes into the metadata.
             metadata.entry(names::TRACEPARENT.to_owned()).or_insert(parent);
@@ -544,6 +555,7 @@ impl<'a> Topic<'a> {
             }
             return Ok(NewMessage { data, content_type, metadata, ..delivery_options });
         }
+
         let id = fresh_id(&*self.host.world);
         let origin = Origin {
             id: &id,
@@ -561,6 +573,7 @@ impl<'a> Topic<'a> {
                 None
             },
         };
+
         let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
         let data = correlation::apply(baggage, data);
@@ -605,6 +618,7 @@ impl<'a> Topic<'a> {
         let class = if *is_http { http_class } else { class };
         let once = component.outbound.is_idle();
         let attempts = &OpenAttempts::default();
+
         // The result of each message, once they differ.
         let count = messages.len();
         let results = &Mutex::new(Vec::new());
@@ -624,10 +638,12 @@ impl<'a> Topic<'a> {
                 };
                 let is_open = |error| self.not_published(error).effect() == Some(Effect::Unknown);
                 attempts.end(result.as_ref().err().is_none_or(is_open));
+
                 let mut recorded = results();
                 if recorded.is_empty() && !matches!(result, Err(PublishError::Partly(_))) {
                     return result;
                 }
+
                 let mut new = PublishError::each(result, sent).into_iter();
                 let merged =
                     |at| recorded.get(at).cloned().filter(Result::is_ok).or_else(|| new.next());
@@ -635,6 +651,7 @@ impl<'a> Topic<'a> {
                 PublishError::of_each(recorded.clone())
             }
         };
+
         let started = host.world.mono();
         let place = ("Pubsub", &*component.name);
         let result = component.outbound.run(host, place, deadline, class, publishing).await;
@@ -665,6 +682,7 @@ impl<'a> Topic<'a> {
         if matches!(error, PublishError::Partly(_)) {
             fault = fault.with_effect(Effect::Unknown);
         }
+
         match error.gravest() {
             PublishError::Topic(_) | PublishError::TooLong { .. } | PublishError::Invalid(_) => {
                 fault.status(StatusCode::BAD_REQUEST, Code::InvalidArgument)

@@ -85,6 +85,7 @@ pub(crate) async fn backlog(readers: &Readers, app: &StorageName) -> Result<u64,
             due += queue.lag(&*snapshot, now).await?.events;
         }
     }
+
     for (name, lag) in survey::unsent(&*snapshot, now).await? {
         if name.rsplit_once('/').is_some_and(|(owner, _)| owner == app.as_str()) {
             due += lag.due;
@@ -154,6 +155,7 @@ impl Findings {
                     findings.add_outbox(&*snapshot, registered, apps, now).await?;
                     continue;
                 }
+
                 let app = readers.owner_of(&registered);
                 owners.insert(
                     [&registered.broker, &registered.topic, &registered.group].map(String::clone),
@@ -164,6 +166,7 @@ impl Findings {
                     findings.groups.push((app, registered, lag));
                 }
             }
+
             for (name, lag) in survey::unsent(&*snapshot, now).await? {
                 let (app, component) = name.rsplit_once('/').unwrap_or_default();
                 let app = StorageName::from_text(app);
@@ -173,6 +176,7 @@ impl Findings {
                     findings.unsent.push((app, component.to_owned(), lag));
                 }
             }
+
             for mut letters in survey::dead_letters(&*snapshot, broker).await? {
                 let copied =
                     letters.broker.strip_suffix(COPIES).and_then(|name| name.split_once('/'));
@@ -235,6 +239,7 @@ impl Findings {
                 lag.oldest.map_or(0, |since| age_ms(since, now)) as f64 / 1e3,
             ));
         }
+
         for (app, letters) in &self.letters {
             samples.push(sample(
                 dead,
@@ -277,12 +282,14 @@ impl Findings {
                     late(readers, app, registered, lag, now).map(|problem| problem.next(&show)),
                 );
             }
+
             problems.extend(
                 of_group
                     .into_iter()
                     .map(|problem| about(problem, app_to_ask, [broker, topic, group])),
             );
         }
+
         for (app, RegisteredGroup { broker, topic, .. }, lag) in &self.outboxes {
             let what = format!(
                 "the outbox of {broker} has not passed on {} for {topic}",
@@ -295,6 +302,7 @@ impl Findings {
                 .about("topic", topic);
             problems.push(dated(problem, lag.oldest));
         }
+
         for (app, component, lag) in &self.unsent {
             let what =
                 format!("{component} has not been given {}", counted(lag.events, "delayed event"));
@@ -337,6 +345,7 @@ fn late(
     let RegisteredGroup { broker, topic, group, .. } = registered;
     let has_consumer = readers.may_have_consumer(registered);
     let since = if has_consumer { lag.waiting_since } else { lag.oldest };
+
     // In a full store, any backlog may be what takes the room.
     let since = since.filter(|since| readers.is_store_full || since.plus(LATE_AFTER) <= now)?;
     let what =
@@ -361,6 +370,7 @@ fn dead(readers: &Readers, app: &StorageName, letters: &DeadLetters) -> ListedPr
     let (at_least, more) =
         if letters.is_complete { ("", "") } else { ("at least ", ", and perhaps of others") };
     let what = format!("{broker}/{topic} holds {at_least}{count} of the group {group}{more}");
+
     // Only its own app reaches the copies for an external broker.
     let app_to_ask =
         if letters.namespace.is_some() { Some(app) } else { readers.app_to_ask(app, broker) };

@@ -91,6 +91,7 @@ impl Protections {
             ));
             protections
         });
+
         let exchanged = protections.exchanged.notified();
         protections.reloaded.notify_one();
         if space.hold() != Hold::Unknown && !space.is_unavailable() {
@@ -119,6 +120,7 @@ impl Protections {
                     .await;
                 }
             }
+
             self.exchanged.notify_waiters();
             if !is_reload {
                 Subscriptions::of(&host).check_again(&host.components.load());

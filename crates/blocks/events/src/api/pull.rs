@@ -112,6 +112,7 @@ impl Pullers {
                 puller.leave(LEASE_MAX);
             }
         }
+
         let puller = make(&source);
         pullers.push((source, Arc::clone(&puller)));
         puller
@@ -156,6 +157,7 @@ async fn receive(
     if !(1..=EVENTS_MAX).contains(&max) {
         return Err(malformed(&format!("max is a number from 1 to {EVENTS_MAX}")));
     }
+
     let wait = Duration::try_from_secs_f64(wanted.wait_in_seconds.unwrap_or(WAIT)).ok();
     let wait = wait.filter(|wait| *wait <= WAIT_MAX).ok_or_else(|| {
         malformed(&format!("waitInSeconds is a number from 0 to {}", WAIT_MAX.as_secs()))
@@ -164,6 +166,7 @@ async fn receive(
     component
         .check_dead_letter_topic(wanted.dead_letter_topic.as_deref())
         .map_err(|error| malformed(&error.to_string()))?;
+
     let source = PullSource {
         pubsub: Arc::clone(&component.name),
         broker: component.broker.clone(),
@@ -185,6 +188,7 @@ async fn receive(
         let steps = |leases| in_process(x.host, &component, &source.topic, leases, HandledBy::App);
         Puller::with_steps(source.broker.clone(), options, Arc::clone(&x.host.world), steps)
     });
+
     let wait = wait.max(WAIT_MIN);
     let until = x.deadline_after(Some(wait)).earliest(Deadline::after(&*x.host.world, wait));
     let receiving =
@@ -196,6 +200,7 @@ async fn receive(
         return Ok(Json(ReceivedEvents { events: Vec::new() }));
     };
     let pulled = pulled.map_err(|error| refused(&error))?;
+
     // A reload may have taken the topic from the app while it waited.
     if let Err(forbidden) = subscribable(x.host, &pubsub, &topic) {
         for event in &pulled {

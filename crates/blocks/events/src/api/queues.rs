@@ -23,6 +23,7 @@ pub(crate) fn open(space: Option<&Space>, components: &Components) -> Vec<OpenQu
             queue: Queue { name: component.clone(), content: Content::Delayed(place) },
             carrier: Box::new(DelayedEvents(Arc::clone(pubsub))),
         });
+
         // The queue of an embedded broker is shared. An app that adopts from it takes only its own events, and not the queue.
         if let Some(name) = adopted_from_external(components, component) {
             let content = Content::Delayed(Place::External(None));

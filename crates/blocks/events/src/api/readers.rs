@@ -52,6 +52,7 @@ impl Readers {
                 }
             }
         }
+
         let others = other_processes(host);
         let elsewhere =
             others.iter().filter(|node| !node.is_silent()).map(|node| node.instance.id.clone());

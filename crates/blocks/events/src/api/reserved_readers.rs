@@ -37,6 +37,7 @@ impl ReservedTopics {
         if reserved.expects_app && !subscriptions.has_app_answered() {
             return Some(GroupConflict::Undecided);
         }
+
         // A refused stream is not listed, and a paused subscription is not refused.
         let is_wanted = reservation.is_contested.load(Ordering::Acquire)
             || subscriptions.list().iter().any(|subscription| {

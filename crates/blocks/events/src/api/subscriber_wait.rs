@@ -70,6 +70,7 @@ pub(crate) fn start(host: &Arc<Host>, components: &Components) {
                 pubsub: Arc::clone(&component.name),
                 gate: Arc::clone(&external.gate),
             };
+
             // Without a configured port, this may be a script that ends before any wait would.
             let may_lack_groups =
                 host.settings.app.port.is_some() && component.broker.has_temporary_groups();
@@ -100,6 +101,7 @@ impl Wait {
             self.wait_for_own_subscriptions(expects_app).await;
             self.gate.opened.cancel();
         };
+
         tokio::select! {
             biased;
             () = stages => {}
@@ -135,6 +137,7 @@ impl Wait {
             pubsub,
             "outbox events and delayed events wait until the app has subscribed"
         );
+
         let _listed = self.report("the app has not subscribed yet");
         tokio::select! {
             biased;
@@ -219,6 +222,7 @@ fn ask_other_instances(
     };
     let mut nodes = other_processes(host);
     nodes.retain(|node| node.app_names().any(|app| app == request.app));
+
     let ask = |process: &str| {
         let pubsub = Arc::clone(pubsub);
         let response = (registry.send)(process, request.clone());

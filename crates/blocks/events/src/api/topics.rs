@@ -225,6 +225,7 @@ async fn replay(
             "the long backlog of a failing key may begin before that position, and can only be skipped as a whole: skip the failing event, or replay to the start or the end",
         ));
     }
+
     let replayed = embedded.broker.replay(&topic, &group, &place).await;
     let replayed = replayed.map_err(|error| fault(&error))?;
     tracing::info!(%pubsub, %topic, group, ?place, "an operator moved a group's cursor");
@@ -328,6 +329,7 @@ async fn delete_embedded_group(
         );
         return Err(Fault::new(&codes::GROUP_IN_USE, why));
     }
+
     let lasting = groups.iter().filter(|registered| !registered.group.starts_with(TAIL_GROUP));
     let is_last = lasting.filter(|registered| registered.topic == topic).count() == 1;
     // The backlog of a last group stays in the topic, but not its spilled part. Redriven messages have failed before.
@@ -338,6 +340,7 @@ async fn delete_embedded_group(
             attempts.failed == 0 && attempts.first_failed_ms > 0
         }
     };
+
     if !is_forced
         && broker
             .first_parked(topic, group, is_only_here)

@@ -39,6 +39,7 @@ pub(crate) async fn upcast(
         if delivery.metadata.contains_key(dead_letter::TOPIC) || !has_version(delivery) {
             continue;
         }
+
         let subject = match subjects.entry(sender(delivery).cloned()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(unknown) => {
@@ -49,6 +50,7 @@ pub(crate) async fn upcast(
                 unknown.insert(subject)
             }
         };
+
         let converted = match subject {
             Ok(Some(subject)) => convert(subject, delivery),
             Ok(None) => Ok(()),
@@ -66,6 +68,7 @@ fn convert(subject: &Subject, delivery: &mut Delivery) -> Result<(), Mismatch> {
     if !subject.upcasts() {
         return Ok(());
     }
+
     let newest = subject.version().to_string();
     if let Some(version) = delivery.metadata.get_mut(SCHEMA_VERSION) {
         if let Ok(from) = version.parse()

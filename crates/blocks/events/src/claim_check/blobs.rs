@@ -148,6 +148,7 @@ impl ClaimChecks {
             }
             Ok(())
         };
+
         let world = &**self.space.world();
         let deadline = deadline.earliest(Deadline::after(world, UPLOAD_TIMEOUT));
         within(world, deadline, uploads).await.map_err(|elapsed| failed(elapsed.to_string()))?

@@ -58,6 +58,7 @@ async fn pass(
         let Ok(store) = claim_checks.store() else { return Ok(true) };
         range = range.after(&last.key);
         any = true;
+
         let mut names = Vec::new();
         let mut marks = Vec::new();
         let mut deletes = Vec::new();
@@ -81,6 +82,7 @@ async fn pass(
                 }
                 continue;
             }
+
             let key = entry.key;
             let value = Upload::default().encode_record();
             marks.push(Write::Put { key: key.clone(), value, expires_at: None });
@@ -88,16 +90,19 @@ async fn pass(
             deletes.push(Write::Delete { key });
             names.push(name);
         }
+
         drop(snapshot);
         for (name, relocation) in relocations {
             if store.get(&name).await.is_ok_and(|blob| blob.is_some()) {
                 space.write_making_room(vec![relocation]).await?;
             }
         }
+
         if names.is_empty() {
             world.sleep(world.mono().since(begun) * PAUSE_FACTOR).await;
             continue;
         }
+
         // Verdicts are committed without a flush. This flushes them, so no power failure restores a message without its blob.
         space.write_making_room(marks).await?;
         for chunk in names.chunks(CONCURRENCY) {
@@ -119,6 +124,7 @@ async fn is_referenced(
         if stamp.revision > pinned_after {
             return Ok(Some(true));
         }
+
         let Referrer { mut key, before } = value;
         if let Some(before) = before {
             let index = u16::try_from(before).ok().and_then(|by| stamp.index.checked_sub(by));

@@ -55,6 +55,7 @@ pub(crate) async fn inline_dead_letters(claim_checks: &ClaimChecks, writes: &mut
     if letters.is_empty() {
         return;
     }
+
     let granted =
         until_done(&**claim_checks.space.world(), "dead letters", || claim_checks.granted_topics())
             .await;

@@ -252,6 +252,7 @@ async fn list(
             break;
         }
     }
+
     output::rows(client_args.output.format(), &COLUMNS, &letters);
     if let Some(after) = after {
         output::note(&format!("there may be more: --after {after}"));
@@ -286,12 +287,14 @@ async fn apply_to_selection(
         }
         request.after = page.next;
     }
+
     let mut text = format!("{moved} {done}");
     if stayed > 0 {
         text.push_str(&format!(
             "; {stayed} stay: the consumer group does not exist, was replaced, or is not served by this runtime; send them to another with --group OLD --to-group NEW"
         ));
     }
+
     output::done(
         client_args.output.format(),
         &text,

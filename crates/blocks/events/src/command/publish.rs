@@ -58,6 +58,7 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
         if args.pubsub.is_some() && args.topic.is_some() { args.pubsub_word.clone() } else { None };
     let file = args.data_file.map(|file| format!("@{file}"));
     let event = file.or(args.data).or(args.data_word).or(first);
+
     // With a content type the data may be binary; without one it must be text.
     let read = if args.content_type.is_some() { bytes } else { data };
     let body = event.as_deref().map(read).transpose()?.unwrap_or_default();
@@ -69,6 +70,7 @@ pub(super) async fn run(args: PublishArgs, context: Context) -> Outcome {
             call = call.metadata(&name, &value);
         }
     }
+
     let kind = args.content_type.as_deref().unwrap_or_else(|| event_type(&body));
     let what = format!("publishing to {topic} of {pubsub}");
     call.header("content-type", kind).content(body).send(&what).await?;

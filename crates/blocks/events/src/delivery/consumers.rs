@@ -177,11 +177,13 @@ impl Consumers {
         if self.entries.len() <= 1 {
             return;
         }
+
         let mut subscribers = self.entries.iter().map(|entry| &entry.subscriber);
         let split = subscribers.find_map(|subscriber| {
             Some((split_of(&subscriber.options.instance_of.address)?, Arc::clone(subscriber)))
         });
         let Some(((split, first), next)) = split.zip(next) else { return };
+
         // Other apps may share the group, and have no rank.
         let rank = |entry: &Entry, is_for_new| {
             let AppVersion { address, version } = &entry.subscriber.options.instance_of;
@@ -191,9 +193,11 @@ impl Consumers {
         let hash = next
             .key
             .map_or(revision.rotate_left(16) ^ u64::from(index), |key| sticky_key(key.as_bytes()));
+
         // A new version that has only a part of the messages must not hold up the rest.
         let has_room = split.share >= 1.0
             || self.entries.iter().any(|entry| rank(entry, true) == Some(0) && entry.credit() > 0);
+
         // Every second attempt is for the old version. The new one may be the fix for what that keeps failing.
         let is_for_new = next.failed % 2 == 0 && split.is_for_new(hash) && has_room;
         let best = self
@@ -386,6 +390,7 @@ mod tests {
             served.push(if Arc::ptr_eq(&picked, &one) { 1 } else { 2 });
         }
         assert_eq!(served, [1, 2, 1, 1]);
+
         consumers.pause(&one, true);
         consumers.returned(&one, 1, 0, 0);
         assert!(consumers.pick(ready(9, 0), Mono(0)).is_none());
@@ -403,6 +408,7 @@ mod tests {
         consumers.join(subscriber(1, Some(batch)));
         let at = |ms: u64| Mono(ms * 1_000_000);
         assert!(consumers.pick(ready(9, 100), at(149)).is_none());
+
         let large = ReadyMessages { bytes: 4 << 20, ..ready(9, 100) };
         assert_eq!(consumers.pick(large, at(100)).unwrap().1, 9, "full by its bytes");
         assert_eq!(consumers.batch_due(ready(9, 100)), Some(at(150)));
@@ -423,6 +429,7 @@ mod tests {
         let (reply, mut left) = oneshot::channel();
         consumers.leave(&one, Some(reply), 0);
         assert!(consumers.pick(ready(9, 0), Mono(0)).is_none());
+
         consumers.returned(&one, 1, 0, 7);
         consumers.remove_left(7);
         assert!(left.try_recv().is_err());

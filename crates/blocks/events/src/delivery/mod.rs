@@ -167,6 +167,7 @@ impl<M: SourceMessage> Machine<M> {
                 self.suspects.hold_back(message);
                 break;
             }
+
             room = room.saturating_sub(message.bytes());
             match self.open(source, &message, deadline) {
                 Ok(delivery) => {
@@ -180,10 +181,12 @@ impl<M: SourceMessage> Machine<M> {
                 Err(why) => self.refuse(source, &subscriber, message, why),
             }
         }
+
         self.release_suspects(source);
         if messages.is_empty() {
             return Next::AskAgain;
         }
+
         let number = self.begin(Arc::clone(&subscriber), messages);
         let consumer = Arc::clone(&subscriber.consumer);
         Next::Deliver(Started { number, subscriber, consumer, batch, deadline })
@@ -240,6 +243,7 @@ impl<M: SourceMessage> Machine<M> {
         self.messages_in_flight -= count;
         self.bytes_in_flight -= bytes;
         self.suspects.ended(number);
+
         let mut fates = self.fates(source, &subscriber);
         let mut judged = Vec::new();
         let mut released = Vec::new();
@@ -252,6 +256,7 @@ impl<M: SourceMessage> Machine<M> {
             ids.push(message.id());
             again.extend(self.carry_out(source, &subscriber, message, fate));
         }
+
         source.put_back(again);
         self.release_suspects(source);
         self.consumers.returned(&subscriber, count, released.len(), source.verdict_count());

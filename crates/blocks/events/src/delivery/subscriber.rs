@@ -50,6 +50,7 @@ impl Subscriber {
             min = batch.max_messages;
         }
         options.max_in_flight = options.max_in_flight.clamp(min, CONSUMER_IN_FLIGHT_MAX);
+
         let dead_letters = options.dead_letter_topic.as_ref();
         Arc::new(Self {
             consumer,

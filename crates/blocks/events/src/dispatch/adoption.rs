@@ -145,6 +145,7 @@ impl Adoption {
             previous = index.map(|_| message.clone());
             index.map_or(&mut others, |index| &mut adopted[*index]).push(message);
         }
+
         ledger.put_back(others);
         for ((subscriber, offer), messages) in offers.into_iter().zip(adopted) {
             let Some(survivor) = &subscriber.survivor else { continue };

@@ -123,10 +123,12 @@ impl Commits {
             return;
         }
         self.next_at = now.plus(COMMIT_INTERVAL);
+
         let mut plan = ledger.plan(room, self.changes_max);
         self.started_at = now;
         self.floor = plan.floor;
         self.covers = plan.covers;
+
         let context = Arc::clone(&assignment.context);
         let claimed = claimed.clone();
         let failing = Arc::clone(&self.failing);
@@ -265,6 +267,7 @@ async fn write_as_holder(
     if plan.makes_room {
         tx.making_room();
     }
+
     // No flush: a verdict lost in a power failure only causes a redelivery, and publishers do not wait behind it for
     // the disk.
     tx.relaxed();

@@ -77,6 +77,7 @@ impl Deliveries {
             self.machine.consumers.leave(&earlier, None, ledger.verdict_count());
             self.take_back(ledger, |other| Arc::ptr_eq(other, &earlier));
         }
+
         let offer = survivor.offer();
         self.machine.consumers.pause(subscriber, offer.is_some());
         let reads_since = self.pass.reads_since;
@@ -113,6 +114,7 @@ impl Deliveries {
             failed: next.failed,
         });
         self.machine.consumers.divide(|address| context.directory.get()?.split(address), next);
+
         let mut source = LogSource::new(assignment, ledger, self.pass, holds_streams);
         let bytes_max = context.settings.in_flight_bytes;
         let mut started = match self.machine.next_delivery(&mut source, now, bytes_max) {
@@ -126,6 +128,7 @@ impl Deliveries {
             started.consumer =
                 Arc::new(Downloader { claim_checks, consumer: started.consumer, blobs });
         }
+
         assignment.counters.delivered.fetch_add(started.batch.len() as u64, Ordering::Relaxed);
         self.runner.run(started);
         ControlFlow::Continue(())

@@ -55,6 +55,7 @@ impl Heir<'_> {
                 self.commit(Plan { writes, makes_room, ..Plan::default() }).await?;
             }
         }
+
         let value = Cursor { inherits: false, ..self.cursor.clone() }.encode_record();
         let writes = vec![Write::Put {
             key: self.assignment.group_keys.cursor.clone(),
@@ -101,6 +102,7 @@ impl Heir<'_> {
         });
         let Some(last) = rows.last() else { return Ok(None) };
         *rest = rest.after(&last.stored_key);
+
         let keys = |prefix| Vec::from_iter(rows.iter().map(|row| stamped(prefix, row.key.4)));
         let parked = snapshot.get_many(&keys(&former.parked)).await?;
         let in_log = snapshot.get_many(&keys(&self.assignment.topic_keys.messages)).await?;
@@ -115,6 +117,7 @@ impl Heir<'_> {
                 continue;
             };
             message.metadata.remove(FIRST_FAILURE);
+
             let attempts = match row.value {
                 // A paced redrive keeps its time.
                 untried @ Attempts { failed: 0, .. } => untried,

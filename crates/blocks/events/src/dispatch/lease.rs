@@ -63,6 +63,7 @@ impl Lease {
         if self.is_held || !has_work || self.is_challenged || self.confirming.is_some() {
             return;
         }
+
         let space = assignment.space().clone();
         let claimed = claimed.clone();
         self.confirming = Some(Box::pin(async move {

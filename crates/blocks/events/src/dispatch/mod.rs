@@ -170,9 +170,11 @@ impl Dispatcher {
                 tracing::warn!(%topic, %group, "the store may have lost commits, so this group is read again");
                 return;
             }
+
             while let Ok(command) = self.inbox.try_recv() {
                 self.handle_command(command);
             }
+
             self.start_work();
             self.report();
             if self.superseded {
@@ -184,9 +186,11 @@ impl Dispatcher {
                 return;
             }
             self.set_timer();
+
             let assignment = &self.assignment;
             let reads = &mut self.reads;
             let ledger = &mut self.ledger;
+
             // Running work has priority: it always ends, whereas commands may never stop, and are drained before every
             // wait anyway.
             tokio::select! {
@@ -300,6 +304,7 @@ impl Dispatcher {
         if !deliveries.adoption.has_all_offers() {
             return;
         }
+
         let is_reading = read_ahead.is_reading() || loader.is_loading();
         let is_overtaking = self.urgent.is_searching() || ledger.is_overtaking();
         let is_taking_back = deliveries.runner.is_cancelling();
@@ -311,6 +316,7 @@ impl Dispatcher {
             ledger.take_parked(LOAD_MAX, |stamp, attempt| offered.contains_key(&(stamp, attempt)));
         let is_unread =
             offered.last_key_value().is_some_and(|(last, _)| last.0 > ledger.unread().0);
+
         // The last dispatcher had no more than this in flight.
         let Volume { count: messages, bytes } = ledger.read_ahead();
         let has_room = messages < IN_FLIGHT_MAX
@@ -390,6 +396,7 @@ impl Dispatcher {
             CommitOutcome::Superseded => self.superseded = true,
             CommitOutcome::NoRoom | CommitOutcome::TooLarge => {}
         }
+
         self.commits.on_saved(&self.assignment, &mut self.ledger, saved);
         self.deliveries.machine.consumers.committed(self.commits.saved());
         for (number, outcome) in self.deliveries.take_postponed() {

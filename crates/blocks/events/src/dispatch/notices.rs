@@ -94,11 +94,13 @@ impl NoticeReader {
             }
         };
         self.is_paused = paused.unwrap_or(self.is_paused);
+
         // Unless another signal has come during this read.
         self.may_be_paused &= !self.is_caught_up;
         let mono = assignment.now();
         let wall = assignment.space().world().wall();
         let any = !entries.is_empty();
+
         if !superseded {
             for (key, message) in entries {
                 let due = |attempts: &Attempts| mono.plus(remaining_backoff(attempts, wall));
@@ -107,6 +109,7 @@ impl NoticeReader {
                 ledger.noticed(key, message);
             }
         }
+
         if any {
             self.applied_to = ledger.verdict_count();
         }

@@ -65,6 +65,7 @@ impl ReadAhead {
             // Reading past messages that wait for their key is useful only if a consumer has credit.
             messages += ledger.held();
         }
+
         let batch = consumers.largest_batch();
         let window = settings.window_messages.clamp(batch * 2, WINDOW_MAX);
         let wanted = self.reading.is_none()
@@ -104,6 +105,7 @@ impl ReadAhead {
         let max = assignment.settings().parked_max;
         let held = ledger.held();
         let held_max = assignment.held_max();
+
         // Hysteresis: resume at half the limit, or each finished message would cause a read.
         let too_many = if self.is_overfull { held > held_max / 2 } else { held >= held_max };
         let before = std::mem::replace(&mut self.is_overfull, failed >= max || too_many);

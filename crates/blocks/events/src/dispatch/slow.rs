@@ -39,6 +39,7 @@ impl SlowDeliveries {
             self.next_check_at = None;
             return;
         }
+
         let now = assignment.now();
         match self.next_check_at {
             Some(at) if now < at => return,

@@ -92,6 +92,7 @@ impl<'a> LogSource<'a> {
         if failed == 1 {
             message.value = dead_letter::note_first_failure(&message.value, &reason, now);
         }
+
         let record = Attempts {
             failed,
             not_before_ms: now.plus(pause).0,
@@ -128,6 +129,7 @@ impl Source for LogSource<'_> {
             let reason = "its stored bytes are not a message".to_owned();
             return Err(Undeliverable { cause: Cause::Damaged, reason });
         };
+
         // Advance the logical clock, so that the consumer's actions are ordered after the publish.
         logical::observe(self.world(), stored.stamp());
         let attempt = message.failed.saturating_add(1);
@@ -138,6 +140,7 @@ impl Source for LogSource<'_> {
         if was_given_up {
             stored.data = dead_letter::without_expiration(stored.data);
         }
+
         // Later events are new to the group, and need no mark.
         if message.stamp.revision <= self.pass.rebuilt_at_revision {
             stored.data = identity::of_rebuild(stored.data, self.pass.rebuilt_at_revision);
@@ -145,6 +148,7 @@ impl Source for LogSource<'_> {
         if let Some(blob) = stored.blob.take() {
             self.downloads.insert(message.stamp, Download { blob, was_given_up });
         }
+
         Ok(Delivery::of(
             stored,
             &self.assignment.topic,
@@ -184,6 +188,7 @@ impl Source for LogSource<'_> {
         if cause == Cause::Expired {
             count(&counters.expired);
         }
+
         let is_kept = subscriber
             .options
             .dead_letter_topic
@@ -196,6 +201,7 @@ impl Source for LogSource<'_> {
             return;
         };
         count(&counters.dead_lettered);
+
         let value = dead_letter::write(&message.value, provenance, self.world().wall());
         let writes =
             vec![writes::append(keys, value), writes::count(keys, 1), writes::exists(keys)];

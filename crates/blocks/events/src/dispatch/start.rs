@@ -45,6 +45,7 @@ pub(super) async fn open(
     if cursor.inherits {
         seen = Heir { assignment, app, claimed: &claimed, cursor: &cursor }.inherit().await?;
     }
+
     let spans = unpack(Stamp::from(cursor.floor), &cursor.runs)?;
     let mut ledger =
         Ledger::new(group.clone(), &cursor, spans, assignment.settings().window_bytes / 4);
@@ -80,6 +81,7 @@ async fn claim(
     {
         return Err(TransactError::Refused(StoreError::Held(held.owner)));
     }
+
     let epoch = claim.map_or(0, |claim| claim.epoch);
     let owner = this_process.unwrap_or_default().to_owned();
     let is_auxiliary = context
@@ -96,6 +98,7 @@ async fn claim(
     {
         return Ok((cursor, registered, read(&tx, &group.members).await?.unwrap_or_default()));
     }
+
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let (floor, settled) = trim.start();

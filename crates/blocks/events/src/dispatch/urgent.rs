@@ -115,6 +115,7 @@ async fn find(
             break;
         }
         urgent_page.to = stamp_of(&entry.key)?;
+
         let Urgent { before } = Urgent::decode_record(entry.value.bytes)?;
         let index =
             u16::try_from(before).ok().and_then(|before| urgent_page.to.index.checked_sub(before));

@@ -29,6 +29,7 @@ impl Serialize for BulkEntry {
             content_type: &'a str,
             metadata: &'a BTreeMap<String, String>,
         }
+
         let Self { entry_id, event, content_type, metadata } = self;
         let event = match serde_json::from_slice(event) {
             Ok(json) if is_content_type(content_type, CONTENT_TYPE) => Data::Json(json),

@@ -64,6 +64,7 @@ fn a_payload_is_wrapped_whole() {
             "data": {"b": 1, "a": [2]},
         })
     );
+
     let bare = Origin { trace_parent: None, trace_state: None, baggage: None, ..origin() };
     let bare = Origin { source: "", expires_at: Some(Wall(1_767_225_660_000)), ..bare };
     let envelope = names().wrap(&bare, "", &"hi".into(), &BTreeMap::new()).unwrap();
@@ -147,6 +148,7 @@ fn metadata_overrides_attributes() {
             ("rawPayload", "true"),
         ],
     );
+
     let envelope = parse(&envelope);
     for (name, expected) in [
         ("id", "mine"),
@@ -163,6 +165,7 @@ fn metadata_overrides_attributes() {
         assert_eq!(envelope.text(name).as_deref(), Some(expected), "{name}");
     }
     assert!(!envelope.has("not-a-name"));
+
     let envelope = parse(&wrap_with(
         "text/plain",
         b"x",
@@ -211,6 +214,7 @@ fn only_missing_attributes_are_added() {
             "data": "x",
         })
     );
+
     let envelope = parse(&wrap_with("application/cloudevents+json", b"{}", &[]));
     assert_eq!(envelope.trace_parent().as_deref(), Some(TRACE));
     assert_eq!(envelope.trace_state().as_deref(), Some("vendor=1"));
@@ -337,6 +341,7 @@ fn bulk_envelope() {
         content_type: content_type.to_owned(),
         metadata: BTreeMap::from([("k".to_owned(), "v".to_owned())]),
     };
+
     let entries = [
         entry("1", r#"{"id":"i"}"#, "application/cloudevents+json"),
         entry("2", "raw", "application/octet-stream"),

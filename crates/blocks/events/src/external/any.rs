@@ -314,12 +314,14 @@ impl External {
             if messages.len() > BULK_MESSAGES_MAX {
                 return Err(PublishError::BulkTooMany { count: messages.len() });
             }
+
             let sizes = messages.iter().map(|message| message.data.len()).enumerate();
             if let Some((index, bytes)) = sizes.max_by_key(|(_, bytes)| *bytes)
                 && bytes > MESSAGE_BYTES_MAX
             {
                 return Err(PublishError::MessageTooLarge { index, bytes });
             }
+
             match &self.stored {
                 Some(stored) if messages.iter().any(|message| message.once.is_some()) => {
                     self.check_store()?;
@@ -384,6 +386,7 @@ impl External {
                 }
                 _ => false,
             };
+
             let is_later = |message: &mut NewMessage| is_delayed(message, now, is_behind);
             let mut delays = Vec::with_capacity(messages.len());
             let later = messages.extract_if(.., |message| {
@@ -398,10 +401,12 @@ impl External {
                 let why = "it does not support delayed messages".to_owned();
                 return Err(PublishError::External(why));
             };
+
             self.check_store()?;
             for (_, message) in &later {
                 self.broker.check(topic, message).await?;
             }
+
             let count = messages.len();
             let mut sent = match send_now(messages).await {
                 Err(error) if !matches!(error, PublishError::Partly(_)) && !error.is_refusal() => {
@@ -427,6 +432,7 @@ impl External {
             if options.dead_letter_topic.is_none() && self.broker.retries_for_ever() {
                 options.retry.max_retries = None;
             }
+
             let own = self.broker.for_options(&options);
             let own = own.map_err(|error| SubscribeError::External(error.to_string()))?;
             let broker = own.as_ref().unwrap_or(&self.broker);
@@ -436,9 +442,11 @@ impl External {
             {
                 batch.max_wait = batch.max_wait.min(wait_max);
             }
+
             let member = format!("{:016x}", world.random());
             let reader = broker.read(&options.topic, &options.group, &member).await?;
             self.groups.add(broker.group(&options.group));
+
             let subscriber = Subscriber::new("", options, consumer, None, Duration::MAX);
             let (commands, inbox) = commands();
             let start = DriverStart {
@@ -452,6 +460,7 @@ impl External {
                 reader,
                 commands: commands.clone(),
             };
+
             let driver = Driver::new(start, inbox);
             drop(world.spawn("events driver", Box::pin(driver.run())));
             Ok(SubscriptionHandle::new(subscriber, commands, Arc::clone(world)))

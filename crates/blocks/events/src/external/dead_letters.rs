@@ -109,6 +109,7 @@ impl AnyBroker {
         else {
             return store.settle_dead_letters_to(topic, filter, limit, action, to_group).await;
         };
+
         let DeadLetterPage { letters, next } =
             store.dead_letters(topic, filter, limit).await?.redirected(to_group)?;
         let is_served = |letter: &DeadLetter| {
@@ -122,6 +123,7 @@ impl AnyBroker {
             _ => return Ok(Moved { stayed, next, ..Moved::default() }),
         };
         refuse_compacted(&*external.broker, &letters).await?;
+
         let world = &**stored.outgoing.delayed.space.world();
         let first = world.wall().plus(*delay);
         let mut messages = Vec::new();
@@ -138,10 +140,12 @@ impl AnyBroker {
             checked.map_err(|why| DeadLetterError::Refused(letter.id.clone(), why))?;
             messages.push((topic, message));
         }
+
         let mut results = Vec::new();
         if delay.is_zero() && pause.is_zero() {
             results = publish_now(&*external.broker, world, &messages).await;
         }
+
         let mut ids = Vec::new();
         let mut waiting = Vec::new();
         let mut failure = None;
@@ -154,6 +158,7 @@ impl AnyBroker {
                 _ => waiting.push((letter.id.clone(), message)),
             }
         }
+
         let (waiting_ids, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().unzip();
         if !waiting.is_empty() {
             match stored.outgoing.keep(waiting).await {
@@ -161,6 +166,7 @@ impl AnyBroker {
                 Err(error) => failure = Some(StoreError::from(error).into()),
             }
         }
+
         let mut moved = Moved::default();
         // A filter without ids selects all.
         if !ids.is_empty() {

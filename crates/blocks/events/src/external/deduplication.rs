@@ -38,6 +38,7 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
         wanted.insert(key(&once.id), once.within);
     }
     let mut reserved = Reservation::take(space, &wanted, (&RESERVED, LEASE), due).await?;
+
     // For each message, the place among the new ones of that which it is or repeats; `None` if it was published before.
     let mut places = Vec::new();
     let mut new = Vec::new();
@@ -52,6 +53,7 @@ pub(super) async fn send_new<F: Future<Output = Result<(), PublishError>>>(
         }
         places.push(place);
     }
+
     let count = new.len();
     let deadline = || Deadline::after(&**space.world(), SENT_WITHIN);
     let sent = PublishError::each(send(new, deadline()).await, count);

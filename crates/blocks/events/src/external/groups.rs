@@ -38,6 +38,7 @@ impl External {
                 "{group} reads replies that running sagas may await; only the groups of triggers can be deleted"
             )));
         }
+
         // The connector does not know of a subscriber that is paused or reconnecting.
         let in_use = self.held.select(|held| {
             let options = &held.subscriber.options;

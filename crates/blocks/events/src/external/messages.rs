@@ -128,6 +128,7 @@ impl Messages {
             }
             id => id.into(),
         };
+
         let mut failed = 0;
         let lane = match self.records.get_mut(&id) {
             Some(record) => {
@@ -136,6 +137,7 @@ impl Messages {
                 if !again {
                     return;
                 }
+
                 let lane = record.lane;
                 let state = record.state;
                 self.lanes.entry(lane).or_default().unsettled.push_back(Arc::clone(&id));
@@ -161,6 +163,7 @@ impl Messages {
         };
         self.held.count += 1;
         self.held.bytes += message.data.len();
+
         let entry = self.lanes.entry(lane).or_default();
         let item = Item {
             id,
@@ -208,6 +211,7 @@ impl Messages {
             self.lanes.get_mut(&item.lane)?.out += 1;
             return Some(item);
         }
+
         let is_retry = self.retries() > 0 && (self.ready.is_empty() || !self.has_just_retried);
         let id = if is_retry { self.ready_retries.pop_front() } else { self.ready.pop_front() }?;
         self.has_just_retried = is_retry;
@@ -260,6 +264,7 @@ impl Messages {
         let group = self.receipt(item).group;
         self.returned(item);
         let revoked = self.records.remove(&item.id);
+
         if let Some(lane) = self.lanes.get_mut(&item.lane) {
             lane.waiting.retain(|next| {
                 let stays =
@@ -273,6 +278,7 @@ impl Messages {
             });
             lane.unsettled.retain(|id| self.records.contains_key(id));
         }
+
         if let Some(record) = revoked.filter(|record| item.failed > 0 || record.given_up.is_some())
         {
             if self.records.len() >= KNOWN_MAX {
@@ -297,6 +303,7 @@ impl Messages {
                 }
                 self.pauses.insert((due, item.lane));
             }
+
             match self.records.get_mut(&item.id) {
                 Some(record) if record.losses > 0 => record.state = State::Failed(item.failed),
                 _ => {
@@ -388,6 +395,7 @@ impl Messages {
                 }
             }
         }
+
         self.lanes.retain(|_, lane| lane.out > 0 || lane.until.is_some());
         self.records.retain(|_, record| {
             record.losses = record.losses.saturating_add(1);

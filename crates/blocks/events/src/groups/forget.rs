@@ -17,6 +17,7 @@ pub(crate) async fn forget(
     let keys = GroupKeys::new(broker, topic, group);
     let delete = |key: &Bytes| Write::Delete { key: key.clone() };
     space.write_making_room(vec![delete(&keys.claim)]).await?;
+
     let body = async |tx: Tx| {
         if tx.get_raw(&keys.claim).await?.is_none() {
             tx.making_room();
@@ -30,6 +31,7 @@ pub(crate) async fn forget(
         }
         Ok::<_, TransactError<StoreError>>(())
     };
+
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
     space.transact(deadline, body).await?;
     sweeper.request(topic.into());

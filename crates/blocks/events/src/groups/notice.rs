@@ -54,6 +54,7 @@ pub(crate) async fn read(
     let snapshot = space.snapshot(Level::AtLeast(revision.max(claimed.revision))).await?;
     let range = KeyRange::prefix(group.notices.clone());
     let page = snapshot.scan(&range, PAGE, Direction::Forward).await?;
+
     // Also without a notice: all wake-ups have one key, so deleting the first may have deleted the next.
     let claim = snapshot.get(&claimed.key).await?;
     let superseded = claim.is_none_or(|claim| claim.revision != claimed.revision);

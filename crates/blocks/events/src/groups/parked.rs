@@ -31,9 +31,11 @@ pub(crate) async fn remove_parked(
         }
         writes.extend(rows.iter().flat_map(|row| keys.unpark(row.key.4)));
     }
+
     if writes.is_empty() {
         return Ok(false);
     }
+
     // Without a claim, consumers would take the group for replayed and give up their deliveries. With one that has no owner, they
     // take those to the next dispatcher.
     if let Some(stored) = space.snapshot(Level::Linearizable).await?.get(&keys.claim).await? {
@@ -46,6 +48,7 @@ pub(crate) async fn remove_parked(
     } else {
         writes.push(Write::Delete { key: keys.claim.clone() });
     }
+
     writes.extend(notice::for_ended_claim(keys));
     space.write_making_room(writes).await?;
     Ok(true)

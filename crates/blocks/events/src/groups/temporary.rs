@@ -104,6 +104,7 @@ impl TemporaryGroups {
         let range = TEMPORARY_GROUPS.range(&(self.broker.to_string(),));
         let stored = Scan::new(&*snapshot, &TEMPORARY_GROUPS, range).rows().await?;
         drop(snapshot);
+
         let own_groups = self.own.borrow().clone();
         for group in
             own_groups.into_values().filter(|group| stored.iter().all(|row| row.key.1 != *group))
@@ -115,6 +116,7 @@ impl TemporaryGroups {
             .encode_record();
             self.space.write_making_room(vec![Write::Put { key, value, expires_at: None }]).await?;
         }
+
         let others = Vec::from_iter(stored.into_iter().filter(|row| !self.contains(&row.key.1)));
         let checks = Vec::from_iter(others.iter().map(|row| self.is_missing(&row.value.process)));
         let missing = futures_util::future::join_all(checks).await;

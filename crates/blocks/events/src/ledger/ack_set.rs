@@ -60,6 +60,7 @@ impl AckSet {
             }
             return;
         }
+
         let mut first = ordinal;
         let mut merged = Run { last: ordinal, stamps };
         if let Some((&before, run)) = self.runs.range_mut(..=ordinal).next_back() {
@@ -71,6 +72,7 @@ impl AckSet {
                 merged.stamps.first = run.stamps.first;
             }
         }
+
         if let Some(after) = self.runs.remove(&(ordinal + 1)) {
             merged.last = after.last;
             merged.stamps.last = after.stamps.last;

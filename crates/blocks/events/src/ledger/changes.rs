@@ -144,6 +144,7 @@ impl Changes {
             bytes += change.bytes.max(letter.map_or(0, |letter| full_size(&letter.message.value)));
             self.bytes -= change.bytes;
             plan.makes_room &= change.heavy.is_none();
+
             // A refused heavy change is rebuilt from its message; a light one keeps its writes.
             let writes = if change.heavy.is_some() {
                 std::mem::take(&mut change.writes)
@@ -153,6 +154,7 @@ impl Changes {
             plan.writes.extend(writes);
             self.underway.push(change);
         }
+
         let first = [self.light.front(), self.heavy.front()].into_iter().flatten();
         let first = first.map(|change| change.verdict).min();
         self.awaited = first.is_some();
@@ -189,6 +191,7 @@ impl Changes {
                 }
             }
         }
+
         if rollback == Rollback::AlsoQueued {
             for change in std::mem::take(&mut self.heavy) {
                 self.bytes -= change.bytes;

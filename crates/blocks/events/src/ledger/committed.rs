@@ -12,6 +12,7 @@ impl Ledger {
             let turn = self.lanes().unblock(&key, stamp);
             self.follow(turn);
         }
+
         let Some(Heavy { message, due, purpose }) = change.heavy else { return };
         if let Some(ordinal) = message.ordinal {
             self.settle_in_log(ordinal, &message);

@@ -211,6 +211,7 @@ impl Lanes {
             (true, false) => drop(self.stalled.remove(key)),
             _ => {}
         }
+
         let after = lane.load();
         if lane.out == 0
             && lane.blocked.is_empty()
@@ -219,6 +220,7 @@ impl Lanes {
         {
             self.lanes.remove(key);
         }
+
         let count = |sum: &mut usize, before, after| *sum = *sum - before + after;
         count(&mut self.load.messages, before.messages, after.messages);
         count(&mut self.load.bytes, before.bytes, after.bytes);
@@ -268,6 +270,7 @@ impl Lane {
             return Err(Turn::Read(self.unread()));
         }
         let Some(held) = self.held.pop_front() else { return Err(Turn::Wait) };
+
         self.in_memory_count -= 1;
         self.in_memory_bytes -= held.bytes;
         Ok(held.message)
@@ -292,6 +295,7 @@ impl Lane {
         if self.is_next_spilled() {
             return Turn::Spilled(Arc::clone(key));
         }
+
         match self.pop() {
             Ok(message) => {
                 self.out = 1;

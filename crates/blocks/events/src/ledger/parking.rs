@@ -86,12 +86,14 @@ impl Ledger {
         if parked.first_failed_ms == 0 {
             parked.first_failed_ms = first_failed_ms;
         }
+
         parked.failed = record.failed;
         message.failed = record.failed;
         record.first_failed_ms = parked.first_failed_ms;
         record.message_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         record.key = message.key.as_deref().unwrap_or_default().to_owned();
         let [attempts, copy] = self.keys.park(message.stamp, &record, message.value.clone());
+
         // The first failure is noted in the message.
         let needs_copy = message.ordinal.is_some() || record.failed == 1;
         let writes = if needs_copy { vec![attempts, copy] } else { vec![attempts] };
@@ -116,6 +118,7 @@ impl Ledger {
             let message = entry.remove();
             self.enter(Pending { since: now, ..message });
         }
+
         let mut stamps = Vec::new();
         while stamps.len() < limit
             && bytes > 0
@@ -161,6 +164,7 @@ impl Ledger {
             }
             return self.follow(turn);
         }
+
         let Some(parked) = self.parked.get(&stamp) else { return };
         let key = parked.key.clone();
         match value {

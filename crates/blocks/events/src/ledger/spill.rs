@@ -68,6 +68,7 @@ impl Ledger {
         } else {
             held_max
         };
+
         // A deferred message has failed, and is not parked.
         let must_wait = self.is_spilling() || self.deferred_count > 0;
         if !self.spill.is_worth_a_look || must_wait || self.held() < limit.max(1) {
@@ -88,6 +89,7 @@ impl Ledger {
         if self.deferred_count > 0 {
             values.clear();
         }
+
         let mut values = values.into_iter();
         for (mut message, bytes) in std::mem::take(&mut self.spill.reading) {
             let Some(value) = values.next() else {
@@ -128,6 +130,7 @@ impl Ledger {
                 self.queue_copy(message.clone(), Purpose::Slow);
             }
         }
+
         for (key, count) in parked {
             self.lanes().mark_slow(key, count);
             self.spill.is_worth_a_look = true;

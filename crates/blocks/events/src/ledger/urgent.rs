@@ -28,10 +28,12 @@ impl Ledger {
         if stamp <= self.read_to || self.restored.iter().any(is_in) {
             return;
         }
+
         let bytes = value.len();
         let parked = Parked { failed: 0, first_failed_ms: 0, bytes, key: None };
         self.parked.insert(stamp, parked);
         self.overtaking += 1;
+
         let message_bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let record = Attempts { message_bytes, ..Attempts::default() };
         let writes = self.keys.park(stamp, &record, value.clone()).into();

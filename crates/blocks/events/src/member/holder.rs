@@ -65,6 +65,7 @@ async fn join_holder(
     if context.dispatchers.is_closed() {
         return Err(SubscribeError::Closed);
     }
+
     let SubscribeOptions { topic, group, .. } = &subscriber.options;
     let (Some(peers), None) = (&context.peers, context.dispatchers.counters(topic, group)) else {
         return Ok(Holder::Free(None));
@@ -74,6 +75,7 @@ async fn join_holder(
     let Some(held) = ForeignClaim::by_another(claim.as_ref(), peers.own()) else {
         return Ok(Holder::Free(None));
     };
+
     let joining = Arc::clone(&subscriber);
     let unsettled = Arc::clone(unsettled);
     Ok(match join(peers, &held, &context.broker, joining, unsettled, &context.space).await {

@@ -49,6 +49,7 @@ pub(crate) async fn serve(
     let survives = join.survivor.is_some();
     let others =
         broker.as_ref().and_then(|broker| Some((broker.peers.clone()?, broker.space.clone())));
+
     // It would lose its messages in a moment. Without an answer it does not take the group over either.
     if others
         .as_ref()
@@ -56,6 +57,7 @@ pub(crate) async fn serve(
     {
         return;
     }
+
     let lost = async {
         let Some((peers, space)) = &others else { return pending().await };
         until_lost(&**peers, space, process).await;
@@ -68,6 +70,7 @@ pub(crate) async fn serve(
             join_here(&broker, subscriber).await.map_err(|error| error.to_string())
         }
     };
+
     let refused = joined.as_ref().err().cloned().unwrap_or_default();
     let sent = within(&*world, soon(), sink.send(Frame::Joined(refused))).await;
     let (Ok(handle), Ok(Ok(()))) = (joined.map(RemoteSubscription), sent) else { return };
@@ -86,6 +89,7 @@ pub(crate) async fn serve(
             () = lost => return,
         }
     };
+
     if let Some(Left { abandoned, .. }) = left {
         let last = Frame::Left(u64::try_from(abandoned).unwrap_or(u64::MAX));
         // The other process may be gone too.

@@ -40,6 +40,7 @@ pub(crate) async fn join(
         let holder = held.owner.clone();
         Box::pin(async move { until_lost(&*peers, &space, &holder).await })
     };
+
     let unclear = |error: io::Error| Refused::Unclear(error.to_string());
     let group = GroupKeys::new(broker, &subscriber.options.topic, &subscriber.options.group);
     let joined = async {
@@ -57,6 +58,7 @@ pub(crate) async fn join(
                 });
             }
         };
+
         let mut frames = framed(connection);
         let options = &subscriber.options;
         let timeout = subscriber.delivery_timeout;
@@ -68,6 +70,7 @@ pub(crate) async fn join(
             _ => Err(Refused::Unclear("it ended the connection".to_owned())),
         }
     };
+
     let deadline = Deadline::after(&**world, JOINED_WITHIN);
     let frames = tokio::select! {
         biased;
@@ -78,6 +81,7 @@ pub(crate) async fn join(
             joined.map_err(|elapsed| Refused::Unclear(elapsed.to_string()))??
         }
     };
+
     let (send, inbox) = commands();
     let serving = serve(frames, Arc::clone(&subscriber), unsettled, inbox, Arc::clone(world));
     drop(world.spawn("events member", Box::pin(select(Box::pin(serving), lost).map(drop))));
@@ -154,6 +158,7 @@ async fn serve(
                 None
             }
         };
+
         // The deliveries that have waited in the connection would overtake newer ones. None has begun before it is polled.
         if world.mono().since(before) >= PAUSE_MAX {
             return;

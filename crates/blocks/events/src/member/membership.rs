@@ -61,6 +61,7 @@ pub(crate) async fn subscribe(
         state: Mutex::default(),
         given_up: CancellationToken::new(),
     });
+
     let mut ended = this.attach(first);
     let commanded = Arc::clone(&this);
     let send = move |command| commanded.command(command);
@@ -96,6 +97,7 @@ impl Membership {
         if is_leaving && self.unsettled.is_empty() {
             self.given_up.cancel();
         }
+
         let State { current, left, paused, in_flight_limit, leaving } = &mut *self.state.lock();
         match command {
             Command::Pause { paused: now, .. } => {
@@ -140,6 +142,7 @@ impl Membership {
         {
             return Err(left);
         }
+
         self.unsettled.carry_on();
         let next = self.given_up.run_until_cancelled(self.subscribe_again(options)).await;
         next.flatten().ok_or(Left { abandoned: 0, settled: false })
@@ -160,6 +163,7 @@ impl Membership {
                 world.sleep(PAUSE).await;
                 subscribe_anywhere(context, options, &self.unsettled).await
             };
+
             let has_store_failed = match within(world, deadline, moved).await {
                 Ok(Ok(next)) => {
                     tracing::info!(topic, group, "the subscription has rejoined its group");

@@ -106,6 +106,7 @@ async fn a_group_in_two_processes_gets_each_message_once_and_both_work() {
     let _one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     assert!(dispatches(&a).await && !dispatches(&b).await);
+
     machine.publish(&a, 0..50).await;
     machine.publish(&b, 50..100).await;
     let seen = log.until(|seen| seen.len() >= 100).await;
@@ -133,10 +134,12 @@ async fn messages_of_a_dead_member_are_redelivered_uncounted() {
         )
         .await
         .unwrap();
+
     let hangs = reader("b", &log, |_| Box::pin(std::future::pending()));
     let two = b.subscribe(options(), hangs).await.unwrap();
     machine.publish(&a, 0..20).await;
     log.until(|_| log.count("b") == 4).await;
+
     let died = machine.world.mono();
     machine.cut("a");
     machine.kill("b");
@@ -162,6 +165,7 @@ async fn messages_of_a_member_that_dies_while_leaving_are_redelivered_at_once() 
     drop(two);
     machine.world.sleep(Duration::from_secs(1)).await;
     assert_eq!(log.count("a"), 16, "it may finish");
+
     let died = machine.world.mono();
     machine.cut("a");
     machine.kill("b");
@@ -180,6 +184,7 @@ async fn the_claim_of_a_process_that_left_the_group_is_taken_over() {
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.stop(Duration::from_secs(1)).await;
     let _two = b.subscribe(options(), acks("b", &log)).await.unwrap();
+
     // After subscribing again, this process is the member.
     let _back = a.subscribe(options(), acks("a", &log)).await.unwrap();
     assert!(dispatches(&b).await && !dispatches(&a).await);
@@ -205,6 +210,7 @@ async fn many_start_at_once_and_one_dispatches() {
         dispatching += u32::from(dispatches(broker).await);
     }
     assert_eq!(dispatching, 1);
+
     machine.publish(&brokers[0], 0..100).await;
     log.until(|seen| seen.len() >= 100).await;
     machine.world.sleep(Duration::from_secs(60)).await;
@@ -226,6 +232,7 @@ async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
     });
     let two = b.subscribe(options(), fails).await.unwrap();
     machine.publish(&a, 0..3).await;
+
     // Each twice, and then to the dead letters.
     log.until(|_| log.count("b") == 6).await;
     two.pause();
@@ -233,6 +240,7 @@ async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
     machine.publish(&a, 3..6).await;
     machine.world.sleep(Duration::from_secs(60)).await;
     assert_eq!(log.count("b"), 6, "paused");
+
     let left = two.stop(Duration::from_secs(5)).await;
     assert!(left.settled, "{left:?}");
     one.resume();
@@ -256,6 +264,7 @@ async fn a_frozen_process_loses_its_messages_and_its_group() {
         machine.publish(&b, 0..20).await;
         log.until(|_| log.count(frozen) == 4 && log.count(other) == 16).await;
         machine.world.sleep(Duration::from_secs(5)).await;
+
         let since = machine.world.mono();
         machine.freeze(frozen);
         log.until(|_| log.count(other) >= 20).await;
@@ -323,6 +332,7 @@ async fn a_challenged_dispatcher_that_resumes_delivers_only_if_it_keeps_its_grou
         one.pause();
         machine.publish(&a, 0..1).await;
         machine.isolate("a");
+
         let (two, ()) = tokio::join!(b.subscribe(options(), hangs("b")), async {
             machine.world.sleep(Duration::from_millis(resumes_ms)).await;
             one.resume();
@@ -382,6 +392,7 @@ async fn handled_messages_stay_while_any_app_keeps_them() {
     a.keep_handled_for(&StorageName::from_text("audit"), keep(Duration::MAX, Some(5)));
     a.keep_handled_for(&StorageName::from_text("neighbour"), crate::KeepHandled::default());
     b.keep_handled_for(&StorageName::from_text("bystander"), crate::KeepHandled::default());
+
     let stored_after = async |time| {
         machine.world.sleep(time).await;
         b.stats().await.unwrap().iter().map(|topic| topic.stored).sum::<u64>()
@@ -390,6 +401,7 @@ async fn handled_messages_stay_while_any_app_keeps_them() {
     let reading = b.subscribe(options(), acks("b", &log)).await.unwrap();
     machine.publish(&b, 0..20).await;
     assert_eq!(stored_after(hours(2)).await, 20);
+
     reading.stop(Duration::ZERO).await;
     machine.kill("a");
     drop(a);

@@ -87,6 +87,7 @@ impl Consumer for Unsettled {
             };
             outcome_of(&*world, &*consumer, timeout, deadline, batch).await.verdicts(count).into()
         };
+
         let verdicts = work.boxed().shared();
         let mut state = self.state.lock();
         if state.reads_since.is_some() {
@@ -134,6 +135,7 @@ impl Survivor for Unsettled {
         let mut offered = std::mem::take(&mut *self.state.lock());
         let mut state = self.state.lock();
         state.reads_since = Some(reads_since);
+
         let verdict = |stamp| {
             let Some(attempt) = offered.attempts.remove(&stamp) else {
                 return std::future::ready(Verdict::Release).boxed();

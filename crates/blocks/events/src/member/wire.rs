@@ -193,6 +193,7 @@ impl Join {
             Backoff::EqualJitter { base, max } => (3, vec![secs(base), secs(max)]),
             Backoff::Decorrelated { base, max } => (4, vec![secs(base), secs(max)]),
         };
+
         Self {
             broker: broker.to_owned(),
             process: process.to_owned(),
@@ -241,6 +242,7 @@ impl Join {
                 randomization: number(3),
             },
         };
+
         // The consumer decides in its own process which responses are failures.
         let matching = Matching::default();
         let options = SubscribeOptions {

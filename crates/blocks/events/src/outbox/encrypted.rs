@@ -61,12 +61,14 @@ async fn waits_in(
             return Ok(true);
         }
     }
+
     let mut failed = Scan::new(snapshot, &PARKED, PARKED.range(&group));
     while let Some(row) = failed.next().await? {
         if matches(&row.value) {
             return Ok(true);
         }
     }
+
     let mut delayed = Scan::new(snapshot, &LATER, LATER.range(&(broker.to_owned(),)));
     while let Some(row) = delayed.next().await? {
         if row.value.topic == queue && matches(&Message::decode_record(row.value.message)?) {

@@ -99,6 +99,7 @@ async fn queues(
                 queues.insert(stored_topic, RELAY_QUEUES.decode(entry.value.bytes)?.topic);
             }
         }
+
         queues.entry(topic.to_owned()).or_insert_with_key(|topic| {
             let hashed = format!("{:032x}", xxh3_128(format!("{app_id}\n{topic}").as_bytes()));
             let queue = RelayQueue { topic: if is_first { topic.clone() } else { hashed } };
@@ -116,6 +117,7 @@ async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
     let mut options = SubscribeOptions::new(queue, GROUP);
     options.batch = Some(Batch { max_messages: BATCH, max_wait: Duration::ZERO });
     options.retry.backoff = Backoff::exponential(BACKOFF_FIRST, BACKOFF_MAX);
+
     let world = &**broker.space().world();
     let forwarder = Arc::new(forwarder);
     let subscribe = || async {
@@ -124,6 +126,7 @@ async fn relay(broker: &Broker, queue: &str, forwarder: Forwarder) {
             subscribed => subscribed.map(Some),
         }
     };
+
     while let Some(subscription) = until_done(world, WHAT, subscribe).await {
         // It subscribes first, because waiting messages are found and retained through their group.
         if forwarder.to.awaits_subscribers() {
@@ -184,6 +187,7 @@ impl Relay {
             join_all(queues.iter().map(|(topic, queue)| relay(&here, queue, forwarder(topic))))
                 .await;
         };
+
         let tasks = vec![broker.space().world().spawn(WHAT, Box::pin(relaying))];
         Ok(Self {
             broker,
@@ -280,6 +284,7 @@ impl Relay {
                 message.metadata.insert(KEY.to_owned(), key);
             }
         }
+
         let world = &**self.broker.space().world();
         let mut queue = self.queue.clone();
         let registered = async { queue.wait_for(Option::is_some).await.ok()?.clone() };
@@ -339,9 +344,11 @@ impl Forwarder {
         let is_free = |message: &&NewMessage| !queued.contains(&*message.key);
         let free: Vec<_> = messages.iter().filter(is_free).cloned().collect();
         let mut sent = self.to.relay(&self.topic, &free, StoredIn::Runtime).await.into_iter();
+
         // A message is set aside in plain text. An outage must not do that to the backlog of an encrypted outbox.
         let must_stay = self.cipher.is_some() && outgoing.stalls.may_be_down(&self.topic);
         let mut aside = Vec::new();
+
         // `None` for a message that is set aside.
         let result_of = |message: &NewMessage| {
             let result = if is_free(&message) { sent.next() } else { None };
@@ -353,6 +360,7 @@ impl Forwarder {
             }
             result
         };
+
         let results: Vec<_> = messages.iter().map(result_of).collect();
         let mut kept = Ok(());
         if !aside.is_empty() {
@@ -370,6 +378,7 @@ impl Consumer for Forwarder {
             if self.to.awaits_subscribers() {
                 return vec![Verdict::Release; count];
             }
+
             let scoped =
                 batch.iter_mut().filter_map(|message| message.metadata.remove(SCOPED)).count();
             if let Some(guest) = &self.guest
@@ -378,6 +387,7 @@ impl Consumer for Forwarder {
                 guest.cancel();
                 return vec![Verdict::retry("it is of another namespace".to_owned()); count];
             }
+
             let message = |mut delivery: Delivery| NewMessage {
                 data: delivery.data,
                 content_type: delivery.content_type,
@@ -385,6 +395,7 @@ impl Consumer for Forwarder {
                 metadata: delivery.metadata,
                 ..NewMessage::default()
             };
+
             let mut messages: Vec<_> = batch.into_iter().map(message).collect();
             let decrypted = messages
                 .iter_mut()
@@ -398,6 +409,7 @@ impl Consumer for Forwarder {
                     ]
                 }
             };
+
             let error = results.iter().find_map(|result| result.as_ref().err());
             let was_failing = self.is_failing.swap(error.is_some(), Ordering::Relaxed);
             if let Some(error) = error

@@ -44,6 +44,7 @@ pub(super) async fn publish(
             _ => write(space, broker, tx, topic, prepared, announce).await,
         }
     };
+
     let published = space.transact(deadline, body).await;
     let (places, committed) = published.map_err(TransactError::into_error)?;
     let stamp = |place| match place {
@@ -80,6 +81,7 @@ async fn write(
             places.push(Position::Known(Stamp { revision, index }));
             continue;
         }
+
         if let (Some(once), Some(key)) = (once, key) {
             if let Some(first) = seen.get(&*once.id) {
                 places.push(*first);
@@ -91,6 +93,7 @@ async fn write(
         places.push(Position::New(index));
         writes.push(write.clone());
     }
+
     if !writes.is_empty() {
         prepared.finish_writes(writes, announce).into_iter().for_each(|write| tx.write(write));
     }

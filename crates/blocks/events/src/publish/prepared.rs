@@ -55,6 +55,7 @@ impl PreparedPublish {
         if messages.len() > BULK_MESSAGES_MAX {
             return Err(PublishError::BulkTooMany { count: messages.len() });
         }
+
         let is_new_topic = cached_keys.is_none();
         let keys = cached_keys.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
         let mut writes = Vec::with_capacity(messages.len() + 2);
@@ -69,6 +70,7 @@ impl PreparedPublish {
                     return Err(PublishError::TooLong { what, index, bytes: text.len() });
                 }
             }
+
             if let Some(once) = &message.once {
                 // The id is both read and written.
                 bytes += 2 * (once.id.len() + keys.messages.len() + KEY_OVERHEAD);
@@ -79,6 +81,7 @@ impl PreparedPublish {
                 any_urgent = true;
                 bytes += keys.urgent.len() + Stamp::BYTES + 2 * KEY_OVERHEAD;
             }
+
             let due =
                 if is_delayed(&message, now.wall(), is_behind) { message.not_before } else { None };
             let publisher = message.metadata.remove(PUBLISHER).unwrap_or_default();
@@ -91,6 +94,7 @@ impl PreparedPublish {
             if let Some(blob) = &message.blob {
                 uploads.push((blob.name.clone(), std::mem::take(&mut message.data)));
             }
+
             let value = message.encode_record();
             bytes += size + publisher.len() + keys.messages.len() + Stamp::BYTES + KEY_OVERHEAD;
             writes.push(match due {
@@ -100,6 +104,7 @@ impl PreparedPublish {
                 }
             });
         }
+
         if bytes > BULK_BYTES_MAX {
             return Err(PublishError::BulkTooLarge { bytes });
         }
@@ -122,6 +127,7 @@ impl PreparedPublish {
                 writes.push(urgent(&self.keys, writes.len() - index));
             }
         }
+
         if !self.uploads.is_empty() {
             writes.extend(referrers(&writes));
         }
@@ -204,6 +210,7 @@ mod tests {
             let writes = std::mem::take(&mut prepared.writes);
             prepared.finish_writes(writes, announce)
         };
+
         let writes = plan(vec![message(1), message(2)], true);
         let stamped = writes.iter().filter(|write| matches!(write, Write::PutStamped { .. }));
         assert_eq!(stamped.count(), 2);

@@ -41,6 +41,7 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
         results[at] = Ok(());
         left.push_back((at, &messages[at]));
     }
+
     while let Some(&(at, first)) = left.front() {
         let mut bytes = 0;
         let is_safe = |(_, message): &&(usize, &NewMessage)| {
@@ -49,6 +50,7 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
                 && size(message) <= accepted_bytes
                 && !refused.contains_key(&*message.key)
         };
+
         let count = left.iter().take(batch_max).take_while(is_safe).count().max(1);
         let result = match refused.get(&*first.key) {
             Some(error) => Err(error.clone()),
@@ -67,6 +69,7 @@ pub(super) async fn forward_some<F: Future<Output = Result<(), PublishError>>>(
                     .any(|result| result.as_ref().is_err_and(|error| error.is_refusal()));
                 let mut outcomes = outcomes.into_iter();
                 left.retain(|_| outcomes.next() != Some(Ok(())));
+
                 // A refused message can take others down with it, which get through alone.
                 if has_refusal && !matches!(gravest, PublishError::Unknown(_)) {
                     batch_max = 1;
@@ -116,6 +119,7 @@ mod tests {
             batches.lock().extend((!taken.is_empty()).then_some(taken));
             ready(is_whole.then_some(()).ok_or(PublishError::External("too large".to_owned())))
         };
+
         let results = forward(&all.map(message), send).await;
         assert_eq!(*batches.lock(), [vec![1], vec![9], vec![8, 7, 3]]);
         let published: Vec<_> = results.iter().map(Result::is_ok).collect();
@@ -148,6 +152,7 @@ mod tests {
                 taken.lock().push(one.data);
                 Ok(())
             };
+
             let send = |batch: Vec<NewMessage>| {
                 ready(PublishError::of_each(batch.into_iter().map(take).collect()))
             };

@@ -66,6 +66,7 @@ impl Copies {
             tracing::warn!(target: log_scope::EXTERNAL_DEAD_LETTERS, topic, error = "too many wait for the store", "{NOT_KEPT}");
             return;
         };
+
         let copies = self.clone();
         let topic = topic.to_owned();
         let (done, ended) = oneshot::channel::<()>();
@@ -80,6 +81,7 @@ impl Copies {
             }
             drop((room, done));
         };
+
         let space = self.broker.space();
         drop(space.world().spawn("copy of a dead letter", Box::pin(storing)));
         drop(space.unless_unavailable(HOLD_BACK_MAX, ended).await);

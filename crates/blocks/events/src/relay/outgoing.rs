@@ -219,6 +219,7 @@ impl Outgoing {
                     }
                 }
             };
+
             let slots = Slots::new(space, STORE, name, 1).with_drain(DRAIN);
             let timeout = timeouts.fail();
             let mut no_batches = None;
@@ -275,6 +276,7 @@ impl Outgoing {
                     topics.push(self.publish_topic(topic, &slot));
                 }
             }
+
             tokio::select! {
                 biased;
                 Some(topic) = topics.next() => drop(busy.remove(&topic)),
@@ -302,6 +304,7 @@ impl Outgoing {
                 let broker = &self.delayed.name;
                 tracing::warn!(broker, topic, %error, "stored events could not be published; retrying");
             }
+
             let pause = backoff.wait(self.world());
             if slot.draining.run_until_cancelled(pause).await.is_none() {
                 break;
@@ -322,9 +325,11 @@ impl Outgoing {
             if slot.draining.is_cancelled() {
                 return outcome;
             }
+
             let last_key = last.value.key.clone();
             left = left.after(&last.stored_key);
             batch.sort_by_key(|row| row.key.3);
+
             let (rows, messages): (Vec<_>, Vec<_>) =
                 batch.into_iter().map(|row| (row.stored_key, NewMessage::from(row.value))).unzip();
             let stalls = Some(&*self.stalls);
@@ -344,6 +349,7 @@ impl Outgoing {
                     left.start = KeyRange::prefix(queue).end.unwrap_or(left.start);
                 }
             }
+
             let delete = || self.delete(&published, slot);
             if !published.is_empty() && !until_done(self.world(), WHAT, delete).await {
                 // The slot is lost; its task is about to be aborted.

@@ -103,6 +103,7 @@ impl Refusals {
         let now = self.dead_letters.space().world().mono();
         let mut since = self.since.lock();
         since.retain(|_, first| now.since(*first) < FORGOTTEN_AFTER);
+
         let mut failed_keys = BTreeSet::new();
         let mut lasting = Vec::new();
         for (index, (message, result)) in messages.iter().zip(results).enumerate() {
@@ -112,6 +113,7 @@ impl Refusals {
             if !is_first || !error.is_refusal() {
                 continue;
             }
+
             let hash = xxh3_64_with_seed(topic.as_bytes(), fingerprint(&message.data));
             match since.get(&hash) {
                 Some(first)

@@ -40,6 +40,7 @@ pub(crate) async fn publish_round<'a>(
             }
         }
     };
+
     let has_suspect = stalls.is_some_and(|stalls| stalls.has_suspect(topic, messages));
     let batch_max = if has_suspect { 1 } else { usize::MAX };
     let mut results = vec![Ok(()); messages.len()];

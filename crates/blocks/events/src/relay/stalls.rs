@@ -126,6 +126,7 @@ impl Stalls {
                 Err(error) => drop(first_failure.get_or_insert((message, error))),
             }
         }
+
         let Some((message, error)) = first_failure else { return result };
         let stalled = state.topics.entry(topic.to_owned()).or_default();
         // The failure of a batch does not show which of its messages is the cause.
@@ -238,6 +239,7 @@ impl StalledTopic {
         if self.events.len() >= REMEMBERED_MAX && !self.events.contains_key(&hash) {
             return Standing::Ahead;
         }
+
         let event = self.events.entry(hash).or_insert(FailingEvent {
             first_failed: now,
             last_failed: now,
@@ -248,6 +250,7 @@ impl StalledTopic {
         });
         event.last_failed = now;
         event.took = now.since(started);
+
         let Some(error) = own_error else {
             self.may_be_down = true;
             return Standing::Ahead;
@@ -255,6 +258,7 @@ impl StalledTopic {
         if matches!(event.standing, Standing::SingledOut { .. }) {
             return event.standing;
         }
+
         let is_suspect = now.since(event.first_failed) >= SUSPECTED_AFTER;
         if is_suspect && self.accepted > event.accepted_before {
             let timeout = match error {

@@ -20,6 +20,7 @@ fn the_first_match_wins_and_the_default_is_last() {
     assert_eq!(routes.path_for(&json!({"type": "order.created"})).unwrap(), Some("created"));
     assert_eq!(routes.path_for(&json!({})).unwrap(), Some("other"));
     assert_eq!(routes.path_for(&json!("no object")).unwrap(), Some("other"));
+
     let routes = Routes::compile(rules, None).unwrap();
     assert_eq!(routes.path_for(&json!({})).unwrap(), None);
     let plain = Routes::compile([], Some("path".to_owned())).unwrap();

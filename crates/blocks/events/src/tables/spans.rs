@@ -36,6 +36,7 @@ pub(crate) fn unpack(floor: Stamp, packed: &[u64]) -> Result<Vec<Span>, Corrupt>
     if !rest.is_empty() {
         return Err(Corrupt("a run is cut short"));
     }
+
     let mut before = floor;
     let mut next = |revisions: u64, index: u64, strictly: bool| {
         let revision = before
@@ -50,6 +51,7 @@ pub(crate) fn unpack(floor: Stamp, packed: &[u64]) -> Result<Vec<Span>, Corrupt>
         before = stamp;
         Ok(stamp)
     };
+
     numbers
         .iter()
         .map(|&[a, b, c, d]| Ok(Span { first: next(a, b, true)?, last: next(c, d, false)? }))

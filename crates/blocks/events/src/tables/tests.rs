@@ -25,6 +25,7 @@ fn decoding_shares_the_bytes() {
     };
     assert_eq!(key_of(&message.encode_record()), Some("k"));
     assert!(is_urgent(&message.encode_record()));
+
     let stored = message.encode_record();
     let decoded = Message::decode_record(stored.clone()).unwrap();
     assert_eq!(decoded, message);
@@ -52,6 +53,7 @@ fn stored_forms_are_stable() {
         &message.encode_record()[..],
         b"\x0a\x02hi\x12\x01t\x1a\x06\x0a\x01a\x12\x01b\x28\x03"
     );
+
     let cursor = Cursor {
         floor: Stamp { revision: 7, index: 1 }.into(),
         runs: vec![1, 0, 0, 2],

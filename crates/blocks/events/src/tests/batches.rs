@@ -18,6 +18,7 @@ async fn a_batch_is_delivered_when_full_or_after_its_wait() {
     let start = outrigger_kernel::World::mono(&*setup.world);
     let texts = numbers(25);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let seen = recorder.count(25).await;
     assert_eq!(recorder.batches(), [10, 10, 5]);
     assert_eq!(seen[19].at, start);
@@ -35,6 +36,7 @@ async fn each_message_of_a_batch_has_its_own_verdict() {
         _ => Verdict::Ack,
     });
     setup.publish(&broker, "t", &["0", "1", "2", "3", "4"]).await;
+
     let mut asked = batched(5, Duration::from_millis(10));
     asked.dead_letter_topic = Some("dead".to_owned());
     let handle = subscribe(&broker, asked, &recorder).await;
@@ -43,6 +45,7 @@ async fn each_message_of_a_batch_has_its_own_verdict() {
     assert_eq!(recorder.batches(), [5, 2]);
     assert_eq!(recorder.texts()[5..], ["1", "3"]);
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
+
     let dead = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("dead", "g"), &dead).await;
     dead.count(1).await;

@@ -20,6 +20,7 @@ async fn verdicts_fit_the_bounds_of_a_commit() {
         let name = "n".repeat(length);
         let broker = Broker::open(setup.space(), &name, setup.settings.clone());
         broker.publish(&name, vec![message("x"); 2_000], setup.soon()).await.unwrap();
+
         let permits = Arc::new(Semaphore::new(0));
         let inner = Arc::clone(&permits);
         let recorder = Recorder::slow(&setup, move |_| {
@@ -29,6 +30,7 @@ async fn verdicts_fit_the_bounds_of_a_commit() {
                 Verdict::retry("r".repeat(2 * limits::REASON_BYTES_MAX))
             }
         });
+
         let asked = SubscribeOptions { max_in_flight: 3_000, ..options(&name, &name) };
         let handle = subscribe(&broker, asked, &recorder).await;
         recorder.count(2_000).await;
@@ -59,6 +61,7 @@ async fn messages_in_flight_are_limited_in_bytes() {
         setup.settings.in_flight_bytes = 4 * 1024 * 1024;
         let broker = setup.broker();
         publish_large(&setup, &broker, 20).await;
+
         let permits = Arc::new(Semaphore::new(0));
         let inner = Arc::clone(&permits);
         let recorder = Recorder::slow(&setup, move |_| {
@@ -68,6 +71,7 @@ async fn messages_in_flight_are_limited_in_bytes() {
                 Verdict::Ack
             }
         });
+
         let asked = SubscribeOptions { max_in_flight: 100, batch, ..options("t", "g") };
         let _handle = subscribe(&broker, asked, &recorder).await;
         recorder.count(4).await;
@@ -85,6 +89,7 @@ async fn one_message_larger_than_the_bound_is_delivered_alone() {
     setup.settings.window_bytes = 1;
     let broker = setup.broker();
     publish_large(&setup, &broker, 3).await;
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.attempt == 1 { Verdict::retry("once more") } else { Verdict::Ack }
     });
@@ -103,6 +108,7 @@ async fn topics_without_a_subscription_are_not_kept_in_memory() {
     let broker = setup.broker();
     assert_eq!(setup.publish(&broker, "t", &["early"]).await, []);
     assert_eq!(broker.stats().await.unwrap(), []);
+
     let recorder = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
     let mut asked = options("t", "g");
     asked.dead_letter_topic = Some("dead".to_owned());
@@ -132,6 +138,7 @@ async fn reloading_is_limited_in_bytes() {
         let handle = subscribe(&broker, asked.clone(), &failing).await;
         failing.count(20).await;
         setup.pass(Duration::from_secs(1)).await;
+
         let (handle, broker) = if restart {
             drop((handle, broker));
             let broker = setup.broker();
@@ -141,11 +148,13 @@ async fn reloading_is_limited_in_bytes() {
         };
         handle.pause();
         setup.pass(Duration::from_secs(20)).await;
+
         // Paused, nothing is loaded; with a consumer that takes one at a time, no more than the window holds.
         assert_eq!(
             broker.stats().await.unwrap()[0].groups[usize::from(restart)].dispatch.waiting,
             0
         );
+
         let stuck = Recorder::slow(&setup, |_| std::future::pending());
         let one = SubscribeOptions { max_in_flight: 1, ..asked.clone() };
         let second = subscribe(&broker, one, &stuck).await;
@@ -169,6 +178,7 @@ async fn rows_without_messages_are_cleaned_up() {
     let broker = setup.broker();
     let texts = numbers(5_000);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let count = Arc::new(AtomicUsize::new(0));
     let inner = Arc::clone(&count);
     let failing = Recorder::new(&setup, move |_| {
@@ -179,9 +189,11 @@ async fn rows_without_messages_are_cleaned_up() {
     asked.retry.max_retries = None;
     let handle = subscribe(&broker, asked.clone(), &failing).await;
     failing.count(5_000).await;
+
     // A failure in the grace period would not count.
     setup.pass(Duration::from_millis(100)).await;
     assert!(handle.stop(LONG).await.settled);
+
     drop(broker);
     let keys = crate::tables::GroupKeys::new("b", "t", "g");
     let range = outrigger_keyspace::KeyRange::prefix(keys.parked);

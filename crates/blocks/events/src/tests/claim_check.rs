@@ -85,6 +85,7 @@ async fn blobs_are_deleted_after_the_last_group() {
     let setup = Setup::new();
     let (broker, blobs) = start(&setup);
     subscribe(&broker, options("t", "b"), &Recorder::acks(&setup)).await.stop(LONG).await;
+
     // As in an outbox: behind other stamped writes.
     let mut writes = broker.plan("other", vec![message("x")]).await.unwrap();
     let messages = vec![
@@ -118,6 +119,7 @@ async fn a_blob_survives_delay_retries_dead_letter_and_redrive() {
         .await
         .unwrap();
     setup.pass(MINUTE * 95).await;
+
     let failing = Recorder::new(&setup, |_| Verdict::retry("no"));
     let mut asked =
         SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
@@ -151,6 +153,7 @@ async fn an_outage_fails_publishes_and_costs_no_attempt() {
         )
     };
     assert_eq!(publish().await.unwrap(), publish().await.unwrap());
+
     blobs.down.store(true, Ordering::Relaxed);
     assert!(matches!(publish().await, Err(PublishError::Unavailable(_))));
     let recorder = Recorder::acks(&setup);
@@ -178,6 +181,7 @@ async fn a_damaged_blob_fails_its_message_and_keeps_the_order() {
     let _handle = subscribe(&broker, asked, &recorder).await;
     recorder.count(2).await;
     assert_eq!(recorder.attempts(), [("a".to_owned(), 1), ("b".to_owned(), 1)]);
+
     let found = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap().letters;
     assert!(found[0].notes.reason.contains("damaged"), "{found:?}");
     broker
@@ -199,6 +203,7 @@ async fn blobs_count_towards_limits_in_bytes() {
     let handle = subscribe(&broker, asked.clone(), &stuck).await;
     setup.pass(MINUTE).await;
     assert_eq!(stuck.texts().len(), 2);
+
     handle.stop(Duration::ZERO).await;
     let _handle = subscribe(&broker, asked, &Recorder::acks(&setup)).await;
     setup.pass(MINUTE).await;
@@ -210,6 +215,7 @@ async fn a_redrive_keeps_the_blob_of_a_message_that_was_never_retried() {
     let setup = Setup::new();
     let (broker, blobs) = start(&setup);
     setup.publish(&broker, "t", &["large"]).await;
+
     let recorder = Recorder::new(&setup, |_| Verdict::drop("no"));
     let asked = SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
     let _handle = subscribe(&broker, asked, &recorder).await;

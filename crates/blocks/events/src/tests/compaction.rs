@@ -50,6 +50,7 @@ async fn the_newest_message_of_each_key_stays() {
     publish(&setup, &broker, "b3").await;
     publish(&setup, &broker, "c- d1 d-").await;
     assert_eq!(from_the_start(&setup, &broker).await, "a3 b3");
+
     // Messages that the group has not handled are kept.
     handle.stop(LONG).await;
     publish(&setup, &broker, "a4 a5 e1 e-").await;
@@ -58,6 +59,7 @@ async fn the_newest_message_of_each_key_stays() {
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     setup.pass(LONG).await;
     assert_eq!(from_the_start(&setup, &broker).await, "a5 b3");
+
     // When compaction is turned off, the rest is deleted.
     keep(&broker, &[]);
     publish(&setup, &broker, "a6").await;
@@ -73,6 +75,7 @@ async fn a_group_can_replay_compacted_messages() {
     let setup = Setup::new();
     let broker = setup.broker();
     keep(&broker, &["t"]);
+
     let consumer = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     publish(&setup, &broker, "a1 b1 c1 a2").await;
@@ -99,6 +102,7 @@ async fn compaction_keeps_many_keys_across_a_restart() {
     let setup = Setup::new();
     let broker = setup.broker();
     keep(&broker, &["t"]);
+
     let consumer = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     for round in 0..3 {
@@ -109,6 +113,7 @@ async fn compaction_keeps_many_keys_across_a_restart() {
         setup.pass(Duration::from_secs(60)).await;
     }
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 2_500));
+
     drop((handle, broker));
     let broker: Arc<Broker> = setup.broker();
     keep(&broker, &["t"]);

@@ -19,6 +19,7 @@ async fn a_dead_letter_records_its_origin_and_cause() {
     let stamps = setup.publish(&broker, "t", &["exhausted", "dropped"]).await;
     let expired = NewMessage { expires_at: Some(Wall(1)), ..message("expired") };
     broker.publish("t", vec![expired], setup.soon()).await.unwrap();
+
     let recorder = Recorder::new(&setup, |seen| match &*seen.text {
         "dropped" => Verdict::drop("no route"),
         _ => Verdict::retry("status 500"),
@@ -27,6 +28,7 @@ async fn a_dead_letter_records_its_origin_and_cause() {
     let dead = Recorder::acks(&setup);
     let _dead = subscribe(&broker, options("dead", "d"), &dead).await;
     dead.count(3).await;
+
     let stories: BTreeMap<String, BTreeMap<String, String>> = dead
         .count(3)
         .await
@@ -44,6 +46,7 @@ async fn a_dead_letter_records_its_origin_and_cause() {
         assert_eq!(story[dead_letter::ATTEMPTS], attempts);
         assert_eq!((&*story[dead_letter::TOPIC], &*story[dead_letter::GROUP]), ("t", "g"));
     }
+
     let first = stamps[0];
     let id = format!("{:016x}{:04x}", first.revision, first.index);
     assert_eq!(stories["exhausted"][dead_letter::ID], id);
@@ -66,6 +69,7 @@ async fn dead_letter_and_acknowledgement_are_one_commit() {
         for _ in 0..steps {
             tokio::task::yield_now().await;
         }
+
         // The commits were made by then or never will be: from here on nothing of this broker runs.
         drop((handle, broker));
         let broker = setup.broker();
@@ -85,6 +89,7 @@ async fn many_large_dead_letters_go_in_several_commits() {
     for _ in 0..6 {
         setup.publish(&broker, "t", &[&large]).await;
     }
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.attempt == 1 { Verdict::retry("park it first") } else { Verdict::drop("unwanted") }
     });

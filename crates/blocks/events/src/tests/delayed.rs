@@ -67,6 +67,7 @@ impl ExternalBroker for Remote {
             } else if texts.iter().any(|text| text == failing) {
                 return Err(PublishError::External("it is refused".to_owned()));
             }
+
             self.got.lock().push(texts);
             self.world.sleep(self.latency).await;
             Ok(())
@@ -111,6 +112,7 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
             _ => drop(setup.space().write(relay.plan(messages).await.unwrap()).await),
         }
     };
+
     let texts = numbers(BATCH.rows + 13);
     let due = setup.world.wall().plus(SECOND);
     let (waiting, late) = texts.split_at(BATCH.rows + 10);
@@ -120,6 +122,7 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
         send(text, Some(due).filter(|_| has_own_time)).await;
     }
     setup.pass(60 * SECOND).await;
+
     let got = [recorder.texts(), remote.texts()].concat();
     assert_eq!(got.len(), texts.len());
     got == texts
@@ -152,6 +155,7 @@ async fn a_failing_topic_delays_no_other_and_keeps_its_order() {
     publish(&setup, &broker, "up", vec![keyed("k", "other", after(2))]).await;
     setup.pass(2 * SECOND + SECOND / 10).await;
     assert_eq!(remote.texts(), ["other"]);
+
     setup.pass(40 * SECOND).await;
     publish(&setup, &broker, "down", vec![keyed("k", "2", after(20))]).await;
     *remote.failing.lock() = "nothing";
@@ -168,6 +172,7 @@ async fn a_process_that_cannot_publish_to_a_topic_gives_way() {
         let brokers = [remotes[0].open(&setup), remotes[1].open(&setup)];
         let due = Some(setup.world.wall().plus(SECOND));
         publish(&setup, &brokers[0], "t", vec![keyed("k", "0", due), keyed("k", "1", due)]).await;
+
         // Meanwhile it succeeds with another topic.
         for _ in 0..10 {
             let due = Some(setup.world.wall().plus(SECOND));
@@ -192,6 +197,7 @@ async fn a_refused_message_delays_only_its_key() {
     let mut passed = remote.texts();
     passed.sort();
     assert_eq!(passed, ["a", "b", "c"]);
+
     *remote.failing.lock() = "nothing";
     setup.pass(4 * SECOND).await;
     assert_eq!(remote.texts().len(), all.len());
@@ -229,6 +235,7 @@ async fn batches_are_bounded_by_bytes_and_waiting_costs_no_commit() {
     setup.pass(120 * SECOND).await;
     assert_eq!(remote.texts().len(), 8);
     assert!(remote.got.lock().iter().all(|batch| batch.len() <= 2));
+
     let revision = async || setup.space().snapshot(Level::Linearizable).await.unwrap().revision();
     let before = revision().await;
     setup.pass(LONG / 2).await;
@@ -252,6 +259,7 @@ async fn a_namespace_publishes_its_own_messages_and_those_stored_without_one() {
     for (broker, text) in [(&default.0, "default"), (&prod.0, "prod"), (&staging.0, "staging")] {
         publish(&setup, broker, "t", vec![keyed("", text, Some(due))]).await;
     }
+
     default.0.close().await;
     setup.pass(30 * SECOND).await;
     assert_eq!(staging.1.texts(), ["staging"]);

@@ -14,6 +14,7 @@ async fn messages_arrive_in_order_and_once() {
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     let (early, late) = texts.split_at(500);
     setup.publish(&broker, "t", early).await;
+
     let recorder = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &recorder).await;
     for text in late {
@@ -37,10 +38,12 @@ async fn verdicts_share_commits() {
             Verdict::Ack
         }
     });
+
     let asked = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let handle = subscribe(&broker, asked, &recorder).await;
     let texts = numbers(1_000);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let revision = || async {
         let snapshot = setup.space().snapshot(outrigger_keyspace::Level::Linearizable).await;
         snapshot.unwrap().revision()
@@ -49,6 +52,7 @@ async fn verdicts_share_commits() {
     recorder.count(1_000).await;
     let commits = revision().await - before;
     assert!((90..120).contains(&commits), "{commits}");
+
     // A leaving consumer's verdicts are committed without waiting for more.
     let begun = setup.world.mono();
     assert!(handle.stop(LONG).await.settled);
@@ -69,6 +73,7 @@ async fn a_delivery_has_all_published_fields() {
     };
     let stamps = broker.publish("t", vec![message("w"), new], setup.soon()).await.unwrap();
     assert_eq!(stamps, [Stamp { revision: 1, index: 0 }, Stamp { revision: 1, index: 1 }]);
+
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     let seen = recorder.count(2).await;
@@ -123,6 +128,7 @@ async fn credits_limit_the_messages_in_flight() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["0", "1", "2", "3", "4"]).await;
+
     let permits = Arc::new(tokio::sync::Semaphore::new(0));
     let inner = Arc::clone(&permits);
     let recorder = Recorder::slow(&setup, move |_| {
@@ -132,11 +138,13 @@ async fn credits_limit_the_messages_in_flight() {
             Verdict::Ack
         }
     });
+
     let asked = SubscribeOptions { max_in_flight: 2, ..options("t", "g") };
     let handle = subscribe(&broker, asked, &recorder).await;
     recorder.count(2).await;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(recorder.texts().len(), 2);
+
     let stats = broker.stats().await.unwrap();
     let dispatch = stats[0].groups[0].dispatch;
     assert_eq!((dispatch.in_flight, dispatch.waiting, dispatch.consumers), (2, 3, 1));
@@ -162,6 +170,7 @@ async fn reading_ahead_is_bounded_in_messages_and_bytes() {
     recorder.count(1).await;
     let stats = broker.stats().await.unwrap();
     assert!(stats[0].groups[0].dispatch.waiting <= 10, "{stats:?}");
+
     drop(handle);
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "h"), &recorder).await;
@@ -175,6 +184,7 @@ async fn an_expired_message_is_never_delivered() {
     let broker = setup.broker();
     // Registered, so that the messages are kept for it.
     drop(subscribe(&broker, options("t", "h"), &Recorder::acks(&setup)).await);
+
     let expiring = |text, expires_at| NewMessage { expires_at, ..message(text) };
     let in_a_minute = setup.world.wall().plus(Duration::from_secs(60));
     let messages = vec![
@@ -183,11 +193,13 @@ async fn an_expired_message_is_never_delivered() {
         expiring("never", None),
     ];
     broker.publish("t", messages, setup.soon()).await.unwrap();
+
     let recorder = Recorder::acks(&setup);
     let first = subscribe(&broker, options("t", "g"), &recorder).await;
     recorder.count(2).await;
     assert_eq!(recorder.texts(), ["late", "never"]);
     assert!(first.stop(LONG).await.settled);
+
     setup.pass(Duration::from_secs(61)).await;
     let recorder = Recorder::acks(&setup);
     let _second = subscribe(&broker, options("t", "h"), &recorder).await;

@@ -39,6 +39,7 @@ async fn a_subscription_reports_that_it_has_ended() {
     }
     one.forget("t", "forgotten").await.unwrap();
     let _other = subscribe(&two, options("t", "taken"), &recorder).await;
+
     // A dispatcher learns that it was superseded when a commit is refused.
     setup.publish(&one, "t", &["a"]).await;
     forgotten.ended().await;
@@ -170,6 +171,7 @@ async fn subscribing_while_being_forgotten_keeps_the_group() {
         let _other = subscribe(&broker, options("t", "other"), &other).await;
         let handle = subscribe(&broker, options("t", "g"), &one).await;
         assert!(handle.stop(LONG).await.settled);
+
         let (handle, forgotten) = tokio::join!(
             async {
                 setup.pass(Duration::from_millis(pause_ms)).await;
@@ -179,10 +181,12 @@ async fn subscribing_while_being_forgotten_keeps_the_group() {
         );
         forgotten.unwrap();
         handle.pause();
+
         let messages: Vec<NewMessage> = (0..10).map(|n| message(&n.to_string())).collect();
         broker.publish("t", messages, setup.soon()).await.unwrap();
         other.count(10).await;
         setup.pass(Duration::from_secs(10)).await;
+
         let handle = if has_ended(&handle).await {
             // It subscribed before the claim was deleted, so its subscription ends.
             subscribe(&broker, options("t", "g"), &one).await
@@ -193,6 +197,7 @@ async fn subscribing_while_being_forgotten_keeps_the_group() {
         setup.pass(Duration::from_secs(10)).await;
         let group = broker.stats().await.unwrap()[0].groups.iter().any(|group| group.group == "g");
         assert!(group, "after {pause_ms} ms");
+
         if !has_ended(&handle).await {
             one.count(10).await;
         }

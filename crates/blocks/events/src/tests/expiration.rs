@@ -28,16 +28,19 @@ async fn given_up(setup: &Setup, broker: AnyBroker) -> [Vec<String>; 2] {
             false => Verdict::Ack,
         }
     });
+
     let asked = SubscribeOptions { dead_letter_topic: Some("dead".into()), ..options("t", "g") };
     let _app = broker.subscribe(asked, Arc::clone(&app) as _).await.unwrap();
     let inspector = Recorder::new(setup, |_| Verdict::Ack);
     let store = broker.dead_letter_store().unwrap();
     store.keep_handled(crate::KeepHandled { time: LONG, ..Default::default() });
+
     let _dead = broker.subscribe(options("dead", "g"), Arc::clone(&inspector) as _).await.unwrap();
     let events = [PAST, CARD, FUTURE].map(message).to_vec();
     broker.publish("t", events, setup.soon()).await.unwrap();
     inspector.count(3).await;
     setup.pass(Duration::from_secs(1)).await;
+
     let before = app.texts().len();
     let mut dead = inspector.texts();
     let delay = Duration::ZERO;

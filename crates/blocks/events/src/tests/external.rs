@@ -115,10 +115,12 @@ impl ExternalBroker for Shared {
             if !self.0.is_up() {
                 return Err(PublishError::Unavailable("it is down".to_owned()));
             }
+
             let size = |one: &NewMessage| {
                 one.metadata.iter().fold(one.data.len(), |sum, (a, b)| sum + a.len() + b.len())
             };
             tokio::task::yield_now().await;
+
             let take = |one: NewMessage| {
                 if size(&one) > *self.0.bytes_max.lock() {
                     return Err(PublishError::Invalid("too large".to_owned()));
@@ -238,6 +240,7 @@ impl Reader for Hand {
             if !self.log.is_up() {
                 return Err(ConnectorError::new("it is down"));
             }
+
             let mut topics = self.log.topics.lock();
             let topic = topics.get_mut(&self.topic).unwrap();
             for receipt in receipts {
@@ -249,6 +252,7 @@ impl Reader for Hand {
                     topic.faults.push(number);
                 }
             }
+
             if self.log.loses_answer.swap(false, Ordering::Relaxed) {
                 return Err(ConnectorError::new("the connection was lost"));
             }
@@ -296,10 +300,12 @@ async fn every_message_is_handled_and_settled_once() {
         publish(&setup, &broker, text).await;
         setup.pass(Duration::from_millis(3)).await;
     }
+
     setup.pass(Duration::from_secs(1)).await;
     assert_eq!(first.stop(LONG).await, Left { abandoned: 0, settled: true });
     assert_eq!(second.stop(LONG).await, Left { abandoned: 0, settled: true });
     assert!(!one.texts().is_empty() && !two.texts().is_empty());
+
     let mut seen: Vec<usize> =
         one.texts().iter().chain(&two.texts()).map(|text| text.parse().unwrap()).collect();
     seen.sort_unstable();
@@ -320,10 +326,12 @@ async fn nothing_of_a_revoked_lane_starts_until_it_is_read_again() {
     let handle = subscribe(&broker, wide, &recorder).await;
     publish(&setup, &broker, &numbers(3)).await;
     recorder.count(1).await;
+
     let hold = |held| log.topics.lock().get_mut("t").unwrap().held = held;
     hold((0..3).map(|number| (number, "successor".to_owned())).collect());
     setup.pass(Duration::from_secs(5)).await;
     assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
+
     hold(BTreeMap::new());
     log.set_up(true);
     setup.pass(Duration::from_secs(5)).await;
@@ -367,6 +375,7 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
         SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
     let handle = subscribe(&broker, asked, &recorder).await;
     publish(&setup, &broker, &["bad", "good", "unwanted"].map(str::to_owned)).await;
+
     let late = NewMessage { expires_at: Some(Wall(1)), ..message("late") };
     broker.publish("t", vec![late], setup.soon()).await.unwrap();
     let seen = recorder.count(6).await;
@@ -378,6 +387,7 @@ async fn a_failing_message_is_retried_then_dead_lettered() {
         (log.settled("t"), log.texts("dead")),
         (4, vec!["unwanted".to_owned(), "late".to_owned(), "bad".to_owned()])
     );
+
     let topics = log.topics.lock();
     let causes = topics["dead"].log.iter().map(|letter| &*letter.metadata[dead_letter::CAUSE]);
     assert_eq!(causes.collect::<Vec<_>>(), ["dropped", "expired", "exhausted"]);
@@ -410,6 +420,7 @@ async fn only_the_message_that_crashes_the_consumer_becomes_a_dead_letter() {
                 }
             }
         });
+
         let asked =
             SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
         let _handle = subscribe(&broker, asked, &recorder).await;
@@ -432,6 +443,7 @@ async fn a_lane_keeps_its_order_during_retries() {
             Verdict::Ack
         }
     });
+
     let batch = Some(Batch { max_messages: 7, max_wait: Duration::from_millis(5) });
     for batch in [None, batch] {
         let before = recorder.texts().len();
@@ -442,6 +454,7 @@ async fn a_lane_keeps_its_order_during_retries() {
         setup.pass(Duration::from_secs(1)).await;
         assert!(handle.stop(LONG).await.settled);
         assert!(log.topics.lock()["t"].faults.is_empty());
+
         if batch.is_none() {
             let seen = recorder.attempts();
             for lane in 0..3 {
@@ -482,6 +495,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
             Verdict::Ack
         }
     });
+
     let asked = SubscribeOptions { max_in_flight: 10, ..options("t", "g") };
     let handle = subscribe(&broker, asked, &recorder).await;
     publish(&setup, &broker, &numbers(200)).await;
@@ -490,6 +504,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     setup.pass(Duration::from_secs(60)).await;
     let asked = *log.asked.lock();
     assert!((50..150).contains(&asked), "no busy loop, and no long pause: {asked}");
+
     let seen = recorder.texts().len();
     log.set_up(true);
     setup.pass(Duration::from_millis(1_600)).await;
@@ -524,6 +539,7 @@ async fn stopping_and_pausing_leave_the_rest_to_others() {
     let third = subscribe(&broker, options("t", "g"), &other).await;
     other.count(1).await;
     assert!(third.stop(LONG).await.settled);
+
     second.resume();
     publish(&setup, &broker, &["last".to_owned()]).await;
     idle.count(11).await;
@@ -560,6 +576,7 @@ async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
         }
         Verdict::drop("unwanted")
     });
+
     let asked =
         SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
     let handle = subscribe(&broker, asked, &recorder).await;
@@ -567,6 +584,7 @@ async fn a_dead_letter_that_cannot_be_published_keeps_its_message() {
     recorder.count(1).await;
     setup.pass(Duration::from_secs(2)).await;
     assert_eq!((log.settled("t"), log.texts("dead").len()), (0, 0));
+
     log.set_up(true);
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!((log.settled("t"), log.texts("dead").len()), (1, 1));
@@ -587,6 +605,7 @@ async fn a_refused_dead_letter_is_shortened_and_its_message_is_not_delivered_aga
             SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
         let _handle = subscribe(&broker, asked, &recorder).await;
         let hold = |held| log.topics.lock().get_mut("t").unwrap().held = held;
+
         // The reader is lost, and then the lane is revoked and comes back.
         for up in [false, true] {
             setup.pass(Duration::from_secs(12)).await;
@@ -599,6 +618,7 @@ async fn a_refused_dead_letter_is_shortened_and_its_message_is_not_delivered_aga
         log.set_up(true);
         setup.pass(Duration::from_secs(12)).await;
         assert_eq!((recorder.texts().len(), log.settled("t")), (1, 0));
+
         *log.bytes_max.lock() = bytes_max;
         setup.pass(Duration::from_secs(12)).await;
         assert_eq!((recorder.texts(), log.texts("dead")), (numbers(2), numbers(2)));
@@ -627,6 +647,7 @@ async fn delayed_messages_wait_in_our_store() {
     two.publish("t", all, setup.soon()).await.unwrap();
     setup.pass(Duration::from_millis(9_999)).await;
     assert_eq!(log.texts("t"), ["0"]);
+
     setup.pass(Duration::from_millis(2)).await;
     assert_eq!(log.texts("t"), ["0", "1"]);
     drop(one);
@@ -657,6 +678,7 @@ async fn a_message_id_is_published_once_within_its_window() {
     send(&["a"]).await.unwrap_err();
     log.set_up(true);
     tokio::try_join!(send(&["a"]), send(&["a", "b", "b"])).unwrap();
+
     // A caller that hangs up, and one that retries.
     assert!(futures_util::FutureExt::now_or_never(send(&["c"])).is_none());
     setup.pass(Duration::from_secs(500)).await;
@@ -676,6 +698,7 @@ async fn an_external_broker_does_not_wait_for_our_store() {
         let setup = Setup::new();
         let (link, space) = Interruptible::open(Arc::clone(&setup.world) as _);
         link.interrupt(Some(outage));
+
         let log = Log::new(&setup, 1);
         let AnyBroker::External(plain) = external(&log) else { unreachable!() };
         let broker = AnyBroker::External(plain.with_store(space, "app/b"));
@@ -715,6 +738,7 @@ async fn an_ordered_topic_waits_for_a_failed_message_and_leaves_its_backlog_in_t
         if seen.text == "1" && seen.attempt < 3 { Verdict::retry("no") } else { Verdict::Ack }
     });
     publish(&setup, &broker, &numbers(5)).await;
+
     let narrow = SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let _handle = subscribe(&broker, narrow, &recorder).await;
     recorder.count(3).await;

@@ -17,6 +17,7 @@ async fn a_failed_message_is_retried_after_its_backoff_and_blocks_no_other() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["bad", "1", "2"]).await;
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.text == "bad" && seen.attempt < 3 {
             Verdict::retry("not yet")
@@ -29,6 +30,7 @@ async fn a_failed_message_is_retried_after_its_backoff_and_blocks_no_other() {
     let attempts = recorder.attempts();
     let attempts: Vec<(&str, u32)> = attempts.iter().map(|(text, n)| (&**text, *n)).collect();
     assert_eq!(attempts, [("bad", 1), ("1", 1), ("2", 1), ("bad", 2), ("bad", 3)]);
+
     for pair in [(0, 3), (3, 4)] {
         assert_eq!(seen[pair.1].at.since(seen[pair.0].at), Duration::from_secs(1));
     }
@@ -44,6 +46,7 @@ async fn pauses_follow_the_backoff() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["bad"]).await;
+
     let recorder = Recorder::new(&setup, |_| Verdict::retry("never"));
     let backoff = Backoff::Exponential {
         initial: Duration::from_secs(2),
@@ -55,6 +58,7 @@ async fn pauses_follow_the_backoff() {
     let asked = SubscribeOptions { retry, ..options("t", "g") };
     let _handle = subscribe(&broker, asked, &recorder).await;
     setup.pass(LONG).await;
+
     let seen = recorder.count(5).await;
     let pauses: Vec<u64> =
         seen.windows(2).map(|pair| pair[1].at.since(pair[0].at).as_secs()).collect();
@@ -70,6 +74,7 @@ async fn endless_failures_do_not_starve_new_messages() {
     let broker = setup.broker();
     let texts: Vec<String> = (0..50).map(|n| format!("bad{n}")).collect();
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.text.starts_with("bad") { Verdict::retry("never") } else { Verdict::Ack }
     });
@@ -78,6 +83,7 @@ async fn endless_failures_do_not_starve_new_messages() {
     let handle =
         subscribe(&broker, SubscribeOptions { retry, ..options("t", "g") }, &recorder).await;
     recorder.count(500).await;
+
     let before = recorder.texts().len();
     setup.publish(&broker, "t", &["1", "2", "3"]).await;
     recorder.until(|seen| seen.iter().any(|seen| seen.text == "3")).await;
@@ -114,6 +120,7 @@ async fn panics_and_timeouts_are_failed_attempts() {
     let mut asked = options("t", "g");
     asked.retry.max_retries = None;
     asked.delivery_timeout = Some(Duration::from_secs(30));
+
     let handle = broker.subscribe(asked, Arc::new(unruly)).await.unwrap();
     let seen = good.count(1).await;
     assert_eq!(seen[0].attempt, 6);
@@ -127,6 +134,7 @@ async fn there_is_no_delivery_timeout_by_default() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["slow"]).await;
+
     let world = Arc::clone(&setup.world);
     let recorder = Recorder::slow(&setup, move |_| {
         let work = world.sleep(LONG / 2);
@@ -135,6 +143,7 @@ async fn there_is_no_delivery_timeout_by_default() {
             Verdict::Ack
         }
     });
+
     let handle = subscribe(&broker, options("t", "g"), &recorder).await;
     setup.pass(LONG).await;
     assert_eq!(recorder.texts(), ["slow"]);
@@ -150,6 +159,7 @@ async fn thousands_of_failing_messages_block_no_later_ones() {
         broker.publish("t", vec![super::message("bad"); 6_000], setup.soon()).await.unwrap();
     }
     setup.publish(&broker, "t", &["good"]).await;
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.text == "bad" { Verdict::retry("never") } else { Verdict::Ack }
     });
@@ -168,6 +178,7 @@ async fn too_many_failed_messages_hold_back_new_ones() {
     let broker = setup.broker();
     let texts = super::numbers(100);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let well = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let inner = Arc::clone(&well);
     let recorder = Recorder::new(&setup, move |_| {
@@ -179,6 +190,7 @@ async fn too_many_failed_messages_hold_back_new_ones() {
     let handle = subscribe(&broker, asked, &recorder).await;
     setup.pass(Duration::from_secs(59)).await;
     assert!(recorder.texts().len() <= 14, "{:?}", recorder.texts());
+
     well.store(true, Ordering::SeqCst);
     recorder.until(|seen| seen.iter().any(|seen| seen.text == "99")).await;
     assert!(handle.stop(LONG).await.settled);
@@ -210,9 +222,11 @@ async fn only_the_poison_message_is_dead_lettered() {
             }
         }
     });
+
     let mut options = SubscribeOptions { max_in_flight: 8, ..options("t", "g") };
     options.dead_letter_topic = Some("dead".to_owned());
     options.retry.max_retries = Some(1_000);
+
     let _handle = subscribe(&broker, options, &consumer).await;
     let all = numbers(100);
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
@@ -220,6 +234,7 @@ async fn only_the_poison_message_is_dead_lettered() {
     setup.pass(LONG).await;
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
     assert_eq!(*deaths.borrow(), 3);
+
     let letters = broker.dead_letters("dead", &Filter::default(), 10).await.unwrap().letters;
     let data = broker.payload(&letters[0]).await.unwrap();
     let letters: Vec<_> = letters.iter().map(|l| (&data[..], &*l.notes.cause)).collect();
@@ -231,6 +246,7 @@ async fn a_suspect_that_hangs_keeps_the_others_waiting_only_for_a_while() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b"]).await;
+
     let recorder = Recorder::slow(&setup, |seen| {
         let is_first = seen.attempt == 1;
         async move {
@@ -241,6 +257,7 @@ async fn a_suspect_that_hangs_keeps_the_others_waiting_only_for_a_while() {
             }
         }
     });
+
     let _handle = subscribe(
         &broker,
         crate::SubscribeOptions { max_in_flight: 2, ..options("t", "g") },

@@ -39,6 +39,7 @@ async fn store_errors_reach_publishers() {
     faulty.set(refusing());
     let refused = broker.subscribe(options("t", "g"), Recorder::acks(&setup)).await;
     assert!(matches!(refused, Err(SubscribeError::Store(_))), "{refused:?}");
+
     // The group that could not be opened can be opened later.
     faulty.set(Fault::None);
     let recorder = Recorder::acks(&setup);
@@ -58,6 +59,7 @@ async fn deliveries_pause_while_verdicts_cannot_be_committed() {
     });
     let mut asked = SubscribeOptions { max_in_flight: 4, ..options("t", "g") };
     asked.dead_letter_topic = Some("dead".to_owned());
+
     let handle = subscribe(&broker, asked, &recorder).await;
     let texts = numbers(500);
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
@@ -66,6 +68,7 @@ async fn deliveries_pause_while_verdicts_cannot_be_committed() {
     setup.pass(Duration::from_secs(100)).await;
     let handed = recorder.texts().len();
     assert!(handed < 50, "{handed} deliveries whose verdicts cannot be kept");
+
     faulty.set(Fault::None);
     recorder.count(501).await;
     setup.pass(Duration::from_secs(10)).await;
@@ -104,6 +107,7 @@ async fn a_store_that_never_recovers_does_not_hold_up_a_stop() {
     recorder.count(1).await;
     let left = handle.stop(Duration::from_secs(1)).await;
     assert!(!left.settled);
+
     drop(broker);
     faulty.set(Fault::None);
     let again = Recorder::acks(&setup);
@@ -127,6 +131,7 @@ async fn reading_resumes_after_read_errors() {
     setup.publish(&broker, "t", &["b"]).await;
     setup.pass(Duration::from_secs(60)).await;
     assert_eq!(recorder.texts(), ["a"]);
+
     faulty.set(Fault::None);
     recorder.count(3).await;
     assert!(handle.stop(LONG).await.settled);
@@ -152,6 +157,7 @@ async fn a_full_store_is_drained_even_past_failing_messages() {
     let recorder = flaky(&setup, &down);
     let mut asked = SubscribeOptions { max_in_flight: 8, ..options("t", "g") };
     asked.retry.max_retries = None;
+
     let handle = subscribe(&broker, asked.clone(), &recorder).await;
     let texts = numbers(500);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
@@ -160,11 +166,13 @@ async fn a_full_store_is_drained_even_past_failing_messages() {
         broker.publish("t", vec![message("x")], setup.soon()).await,
         Err(PublishError::Full(_))
     ));
+
     // The app is down and the store is full: all messages read ahead fail repeatedly, and stay in memory.
     setup.pass(Duration::from_secs(600)).await;
     assert!(recorder.until(|seen| seen.iter().any(|seen| seen.attempt > 50)).await.len() < 20_000);
     let dispatch = broker.stats().await.unwrap()[0].groups[0].dispatch;
     assert!(dispatch.waiting + dispatch.parked <= 28, "{dispatch:?}");
+
     // Another consumer can join, too.
     let second = subscribe(&broker, asked.clone(), &flaky(&setup, &down)).await;
     drop(second);
@@ -190,12 +198,14 @@ async fn a_dead_letter_waits_for_room() {
     let mut asked = SubscribeOptions { max_in_flight: 4, ..options("t", "g") };
     asked.retry.max_retries = Some(1);
     asked.dead_letter_topic = Some("dead".to_owned());
+
     let handle = subscribe(&broker, asked, &recorder).await;
     setup.publish(&broker, "t", &["bad", "1", "2", "3"]).await;
     faulty.set(Fault::NoRoom);
     setup.pass(Duration::from_secs(60)).await;
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 1);
     assert!(broker.stats().await.unwrap().iter().all(|topic| topic.topic != "dead"));
+
     faulty.set(Fault::None);
     setup.pass(Duration::from_secs(60)).await;
     assert!(handle.stop(LONG).await.settled);
@@ -213,6 +223,7 @@ async fn a_parked_message_survives_a_full_store() {
     let mut asked = options("t", "g");
     asked.retry.max_retries = Some(10);
     asked.dead_letter_topic = Some("dead".to_owned());
+
     let handle = subscribe(&broker, asked.clone(), &recorder).await;
     setup.publish(&broker, "t", &["bad"]).await;
     recorder.count(2).await;
@@ -223,6 +234,7 @@ async fn a_parked_message_survives_a_full_store() {
     let attempts: Vec<u32> = seen[..11].iter().map(|seen| seen.attempt).collect();
     assert_eq!(attempts, (1..=11).collect::<Vec<_>>());
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 1);
+
     drop((handle, broker));
     faulty.set(Fault::None);
     let broker = setup.broker();
@@ -244,6 +256,7 @@ async fn a_paused_group_can_be_moved_and_resumed_in_a_full_store() {
     setup.publish(&broker, "t", &["1", "2", "3"]).await;
     faulty.set(Fault::NoRoom);
     broker.replay("t", "g", &crate::Place::Offset(1)).await.unwrap();
+
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
     broker.set_paused("t", "g", false).await.unwrap();
     setup.pass(Duration::from_secs(60)).await;

@@ -15,6 +15,7 @@ async fn every_group_gets_every_message() {
     let two = Recorder::acks(&setup);
     let _one = subscribe(&broker, options("t", "g1"), &one).await;
     setup.publish(&broker, "t", &["b"]).await;
+
     // A group that registers later still gets the stored messages.
     let _two = subscribe(&broker, options("t", "g2"), &two).await;
     setup.publish(&broker, "t", &["c"]).await;
@@ -38,6 +39,7 @@ async fn consumers_of_a_group_share_its_messages_fairly() {
             }
         })
     };
+
     let one = pace(10);
     let two = pace(10);
     let slow = pace(100);
@@ -45,6 +47,7 @@ async fn consumers_of_a_group_share_its_messages_fairly() {
     for recorder in [&one, &two, &slow] {
         handles.push(subscribe(&broker, options("t", "g"), recorder).await);
     }
+
     let texts = numbers(210);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
     setup.pass(Duration::from_secs(10)).await;
@@ -67,6 +70,7 @@ async fn other_consumers_get_the_messages_of_a_paused_one() {
     setup.publish(&broker, "t", &["a"]).await;
     setup.pass(LONG).await;
     assert!(one.texts().is_empty());
+
     let second = subscribe(&broker, options("t", "g"), &two).await;
     two.count(1).await;
     second.pause();
@@ -82,6 +86,7 @@ async fn leaving_finishes_deliveries_in_flight_and_starts_no_new_ones() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b", "c"]).await;
+
     let permits = Arc::new(Semaphore::new(0));
     let inner = Arc::clone(&permits);
     let slow = Recorder::slow(&setup, move |_| {
@@ -94,12 +99,14 @@ async fn leaving_finishes_deliveries_in_flight_and_starts_no_new_ones() {
     let asked = SubscribeOptions { max_in_flight: 2, ..options("t", "g") };
     let handle = subscribe(&broker, asked, &slow).await;
     slow.count(2).await;
+
     let leaving = tokio::join!(handle.stop(LONG), async {
         setup.pass(Duration::from_secs(5)).await;
         permits.add_permits(9);
     });
     assert_eq!(leaving.0, Left { abandoned: 0, settled: true });
     assert_eq!(slow.texts(), ["a", "b"]);
+
     let next = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &next).await;
     next.count(1).await;
@@ -121,6 +128,7 @@ async fn messages_unfinished_after_the_grace_period_are_redelivered_uncounted() 
     stuck.count(3).await;
     let left = handle.stop(Duration::from_secs(5)).await;
     assert_eq!(left, Left { abandoned: 1, settled: true });
+
     let next = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &next).await;
     next.count(1).await;
@@ -133,6 +141,7 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["a", "b"]).await;
+
     let permits = Arc::new(Semaphore::new(0));
     let inner = Arc::clone(&permits);
     let failing = Recorder::slow(&setup, move |seen| {
@@ -143,13 +152,16 @@ async fn failures_of_an_app_that_is_going_down_do_not_count() {
             if drop { Verdict::drop("unwanted") } else { Verdict::retry("going down") }
         }
     });
+
     let mut asked = SubscribeOptions { max_in_flight: 2, ..options("t", "g") };
     asked.retry.max_retries = Some(0);
     asked.dead_letter_topic = Some("dead".to_owned());
+
     let handle = subscribe(&broker, asked, &failing).await;
     failing.count(2).await;
     let (left, ()) = tokio::join!(handle.stop(LONG), async { permits.add_permits(2) });
     assert_eq!(left, Left { abandoned: 1, settled: true });
+
     let next = Recorder::acks(&setup);
     let dead = Recorder::acks(&setup);
     let _handle = subscribe(&broker, options("t", "g"), &next).await;
@@ -184,9 +196,11 @@ async fn closing_ends_all_subscriptions_and_takes_no_new_ones() {
     stuck.count(1).await;
     broker.close(Duration::from_secs(3)).await;
     setup.publish(&broker, "t", &["b"]).await;
+
     let refused = broker.subscribe(options("t", "g"), Arc::clone(&good) as _).await;
     assert_eq!(refused.err(), Some(SubscribeError::Closed));
     assert_eq!(first.stop(LONG).await, Left { abandoned: 0, settled: false }, "it had left before");
+
     setup.pass(LONG).await;
     assert_eq!((good.texts().len(), stuck.texts().len()), (1, 1));
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 1);
@@ -204,10 +218,12 @@ async fn a_second_broker_of_the_name_takes_over() {
     setup.publish(&one, "t", &["a"]).await;
     first.count(1).await;
     setup.pass(Duration::from_secs(1)).await;
+
     let _new = subscribe(&two, options("t", "g"), &second).await;
     setup.publish(&one, "t", &["b"]).await;
     second.count(1).await;
     setup.pass(LONG).await;
+
     // Both may have delivered it, but only the verdict of the claim's holder counts, and the other broker has noticed.
     assert_eq!(second.texts(), ["b"]);
     setup.publish(&one, "t", &["c"]).await;
@@ -251,6 +267,7 @@ async fn a_temporary_group_ends_with_its_process() {
         drop(subscribe(&broker, options("t", name), &recorder).await);
         brokers.push(broker);
     }
+
     let observer = machine.start("observer");
     let groups_after = async |seconds| {
         setup.pass(Duration::from_secs(seconds)).await;
@@ -259,6 +276,7 @@ async fn a_temporary_group_ends_with_its_process() {
         )
     };
     assert_eq!(groups_after(600).await, ["dies", "lives", "stops"]);
+
     brokers[1].close(Duration::ZERO).await;
     machine.kill("dies");
     brokers.pop();

@@ -152,6 +152,7 @@ impl Peers for MachinePeers {
                 }
                 std::future::pending().await
             };
+
             let broker = Arc::clone(&process.broker);
             let find = move |name: &str| (name == "b").then(|| Arc::clone(&broker));
             let world = Arc::clone(&machine.world) as Arc<dyn World>;

@@ -214,10 +214,12 @@ impl Consumer for Recorder {
             delivery: delivery.id,
             metadata: delivery.metadata.into_iter().collect(),
         });
+
         let seen: Vec<Seen> = seen.collect();
         let verdicts: Vec<_> = seen.iter().map(|seen| (self.judge)(seen)).collect();
         let texts: Vec<String> = seen.iter().map(|seen| seen.text.clone()).collect();
         self.seen.send_modify(|all| all.extend(seen));
+
         let acked = Arc::clone(&self.acked);
         Box::pin(async move {
             let verdicts = futures_util::future::join_all(verdicts).await;

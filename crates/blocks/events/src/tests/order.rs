@@ -71,6 +71,7 @@ impl History {
             }
             self.last.insert((key.clone(), *number), self.deliveries);
         }
+
         for key in keys(batch) {
             if !self.running.insert((dispatcher, key.clone())) {
                 self.wrong.push(format!("two deliveries have {key}"));
@@ -166,6 +167,7 @@ impl Consumer for FlakyConsumer {
             let history = Arc::clone(&self.history);
             let dispatcher = self.dispatcher;
             history.lock().begin(dispatcher, &names);
+
             let _running = Running { history, dispatcher, keys: keys(&names) };
             let mut verdicts = Vec::new();
             let mut left = BTreeSet::new();
@@ -216,6 +218,7 @@ impl Simulation {
         setup.settings.window_messages = 4;
         setup.settings.window_bytes = 64;
         setup.settings.held_max = 12;
+
         let faulty = FaultyEngine::over(&setup);
         let world = Arc::clone(&setup.world);
         let engine = Arc::clone(&faulty) as _;
@@ -293,6 +296,7 @@ impl Simulation {
             messages.push(ordered(key, *number));
             *number += 1;
         }
+
         let broker = Arc::clone(&self.processes[self.random(self.processes.len())].broker);
         if self.random(4) == 0 && !self.faulty.is_full() {
             self.faulty.set(Fault::Unanswered);
@@ -357,12 +361,14 @@ impl Simulation {
         self.join(3, false).await;
         self.join(1, false).await;
         self.setup.pass(Duration::from_secs(3_600)).await;
+
         let mut wrong = std::mem::take(&mut self.history.lock().wrong);
         let broker = &self.processes[0].broker;
         let lag = self.setup.lag(broker, "t", "g").await.0;
         if lag > 0 {
             wrong.push(format!("{lag} messages are left"));
         }
+
         let dead = Recorder::acks(&self.setup);
         let _dead = subscribe(broker, options("dead", "d"), &dead).await;
         self.setup.pass(Duration::from_secs(60)).await;
@@ -394,6 +400,7 @@ impl Simulation {
             if last.contains(&None) || !last.is_sorted() {
                 wrong.push(format!("{key} came out of order, or not at all: {last:?}"));
             }
+
             let of_key = done.iter().filter(|(one, _)| one == key).map(|(_, number)| *number);
             let of_key: Vec<u32> = of_key.collect();
             if !of_key.is_sorted_by(|one, next| one < next) {
@@ -467,6 +474,7 @@ async fn a_failing_message_blocks_only_its_key() {
     });
     let mut asked = SubscribeOptions { max_in_flight: 10, ..options("t", "g") };
     asked.retry.max_retries = None;
+
     let _handle = subscribe(&broker, asked.clone(), &bad).await;
     let mut all = keyed("k", &["bad".to_owned(), "behind".to_owned()]);
     all.extend(keyed("other", &["x".to_owned(), "y".to_owned()]));
@@ -488,6 +496,7 @@ async fn a_batch_has_many_of_one_key() {
     let broker = setup.broker();
     let texts = numbers(500);
     broker.publish("t", keyed("k", &texts), setup.soon()).await.unwrap();
+
     let recorder = Recorder::acks(&setup);
     let batch = Some(Batch { max_messages: 10, max_wait: Duration::from_secs(1) });
     let asked = SubscribeOptions { batch, max_in_flight: 100, ..options("t", "g") };

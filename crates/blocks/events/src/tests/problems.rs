@@ -49,6 +49,7 @@ async fn trouble_is_named_until_its_cause_is_gone() {
     assert!(
         read().await.problems(&full, setup.world.wall()).iter().any(|it| it.kind == "group-lags")
     );
+
     setup.pass(Duration::from_secs(99)).await;
     assert_eq!(kinds().await, ["dead-letters", "event-failing", "group-lags"]);
     let found = problems().await;
@@ -91,6 +92,7 @@ async fn the_backlog_has_all_redriven_events() {
     let readers = Readers { store: Some(setup.space()), local, ..Readers::default() };
     let mut asked = options("t", "g");
     asked.dead_letter_topic = Some("dead".to_owned());
+
     let handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
     for _ in 0..3 {
         broker.publish("t", vec![message("x"); 500], setup.soon()).await.unwrap();
@@ -98,6 +100,7 @@ async fn the_backlog_has_all_redriven_events() {
     setup.pass(Duration::from_secs(100)).await;
     drop(handle);
     setup.pass(Duration::from_secs(10)).await;
+
     let redrive =
         DeadLetterAction::Redrive { delay: Duration::ZERO, pause: Duration::ZERO, data: None };
     for _ in 0..15 {
@@ -121,9 +124,11 @@ async fn a_replay_leaves_overdue_events_overdue_and_makes_no_others_so() {
             .map(|it| it.value as u64)
             .collect::<Vec<_>>()
     };
+
     let recorder = Recorder::new(&setup, |_| Verdict::Ack);
     // This group keeps the events stored.
     subscribe(&broker, options("t", "idle"), &recorder).await.stop(super::LONG).await;
+
     let handle = subscribe(&broker, options("t", "g"), &recorder).await;
     broker.publish("t", vec![message("old")], setup.soon()).await.unwrap();
     setup.pass(Duration::from_secs(500)).await;

@@ -31,6 +31,7 @@ async fn a_duplicate_gets_the_stamp_of_the_original() {
     let second = other.publish("t", all, setup.soon()).await.unwrap();
     assert_eq!((second[0], second[2]), (at(2), at(1)));
     assert_eq!(other.publish("t", vec![once("a", "a4")], setup.soon()).await.unwrap(), [at(1)]);
+
     // The id of one topic is free in another.
     other.publish("u", vec![once("a", "a5")], setup.soon()).await.unwrap();
     setup.pass(HOUR).await;
@@ -85,6 +86,7 @@ async fn delayed_messages_arrive_on_time_and_once() {
     let all = vec![later("3", due(30)), later("1", due(10)), message("0"), later("2", due(10))];
     brokers[0].publish("t", all, setup.soon()).await.unwrap();
     brokers[1].publish("t", vec![later("past", Wall(5))], setup.soon()).await.unwrap();
+
     let recorder = Recorder::acks(&setup);
     let _handle = subscribe(&brokers[0], options("t", "g"), &recorder).await;
     let mono = setup.world.mono();
@@ -92,6 +94,7 @@ async fn delayed_messages_arrive_on_time_and_once() {
     let times: Vec<_> =
         seen.iter().map(|seen| (&*seen.text, seen.at.since(mono).as_secs())).collect();
     assert_eq!(times, [("0", 0), ("past", 0), ("1", 10), ("2", 10), ("3", 30)]);
+
     setup.pass(LONG).await;
     assert_eq!(recorder.texts().len(), 5);
     assert_eq!(setup.lag(&brokers[0], "t", "g").await.0, 0);

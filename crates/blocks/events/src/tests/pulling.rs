@@ -40,6 +40,7 @@ async fn a_worker_takes_no_more_than_it_asks_for() {
     setup.publish(&broker, "t", &all).await;
     let pulled = worker.receive(4).await;
     assert_eq!(texts(&pulled), ["0", "1", "2", "3"]);
+
     // Other members of the group get the rest at once.
     let consumer = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
@@ -49,6 +50,7 @@ async fn a_worker_takes_no_more_than_it_asks_for() {
         assert!(worker.puller.settle(&one.receipt, Verdict::Ack));
         assert!(!worker.puller.settle(&one.receipt, Verdict::Ack), "once");
     }
+
     setup.pass(LEASE * 2).await;
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
     assert!(worker.puller.is_idle());
@@ -65,12 +67,14 @@ async fn a_message_is_redelivered_when_its_lease_expires() {
     let first = worker.receive(1).await;
     setup.pass(LEASE / 2).await;
     assert!(worker.puller.extend(&first[0].receipt, LEASE));
+
     setup.pass(LEASE - Duration::from_secs(2)).await;
     assert_eq!(worker.receive(1).await.len(), 0, "lent for longer");
     setup.pass(Duration::from_secs(5)).await;
     let again = worker.receive(1).await;
     assert_eq!((texts(&again), again[0].delivery.attempt), (vec!["a".to_owned()], 2));
     assert!(!worker.puller.settle(&first[0].receipt, Verdict::Ack), "an old receipt");
+
     // A release does not count as an attempt.
     assert!(worker.puller.settle(&again[0].receipt, Verdict::Release));
     assert_eq!(worker.receive(1).await[0].delivery.attempt, 2);
@@ -89,6 +93,7 @@ async fn a_cancelled_receive_releases_its_messages() {
         setup.pass(Duration::from_millis(2)).await;
         assert!(futures_util::poll!(&mut asking).is_pending());
     }
+
     let pulled = worker.receive(3).await;
     let mut again = texts(&pulled);
     again.sort();

@@ -79,6 +79,7 @@ fn flaky(setup: &Setup, history: &Arc<Mutex<History>>, group: usize, seed: u64) 
                 history.wrong.push(format!("{key:?} was delivered after it was settled"));
             }
         }
+
         let number: u64 = seen.text.parse().unwrap();
         let dice = number.wrapping_mul(31).wrapping_add(u64::from(seen.attempt) * 7 + seed) % 20;
         let world = Arc::clone(&world);
@@ -119,6 +120,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
     let history = Arc::new(Mutex::new(History::default()));
     let mut published = 0;
     let faulty = FaultyEngine::over(&setup);
+
     // With one seed in eight, messages of two digits and more travel by reference.
     let blobs = Arc::<Blobs>::default();
     let threshold = if seed.is_multiple_of(8) { 1 } else { 9 };
@@ -130,6 +132,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
         // Registered, so that everything published from now on is theirs.
         drop(subscribe(&broker, asked(group, 1, false), &Recorder::acks(&setup)).await);
     }
+
     for (index, step) in steps.into_iter().enumerate() {
         match step {
             Step::Publish(count) => {
@@ -169,6 +172,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
             }
         }
     }
+
     // In the end there is room, and every consumer takes its time and succeeds.
     faulty.set(Fault::None);
     handles.clear();
@@ -177,6 +181,7 @@ async fn play(steps: Vec<Step>, seed: u64) {
         let handle = subscribe(&broker, asked(group, 50, false), &consumer).await;
         handles.push_back((handle, group, consumer));
     }
+
     setup.pass(Duration::from_secs(600)).await;
     for (handle, _, _) in handles {
         assert!(handle.stop(LONG).await.settled);
@@ -191,6 +196,7 @@ async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, publi
         if published > 0 {
             assert_eq!(setup.lag(broker, "t", name).await.0, 0, "{name}");
         }
+
         let dead = Recorder::acks(setup);
         let handle = subscribe(broker, options(&format!("dead-{group}"), "d"), &dead).await;
         setup.pass(Duration::from_secs(60)).await;
@@ -202,6 +208,7 @@ async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, publi
             dead.len(),
             "the memory engine never leaves the outcome of a commit unknown"
         );
+
         for number in 0..published {
             let key = (group, number.to_string());
             let history = history.lock();
@@ -211,6 +218,7 @@ async fn settled(setup: &Setup, broker: &Broker, history: &Mutex<History>, publi
             }
         }
     }
+
     let before = history.lock().delivered.clone();
     // Everything is settled: a consumer that comes now gets nothing.
     for (group, name) in GROUPS.iter().enumerate() {

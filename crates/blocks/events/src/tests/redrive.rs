@@ -35,6 +35,7 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
             Verdict::retry(format!("attempt {}", seen.attempt))
         }
     });
+
     let other = Recorder::acks(&setup);
     let _failing = subscribe(&broker, with_dead_letters(), &failing).await;
     let _other = subscribe(&broker, options("t", "other"), &other).await;
@@ -59,6 +60,7 @@ async fn a_dead_letter_goes_back_to_its_group_and_to_no_other() {
     setup.pass(LONG).await;
     assert_eq!((failing.texts().len(), other.texts().len()), (9, 2));
     assert_eq!(setup.lag(&broker, "t", "g").await.0, 0);
+
     // A moved dead letter is gone, also for consumers of the dead-letter topic.
     let again = broker.settle_dead_letters("dead", &chosen, 10, &AT_ONCE).await.unwrap();
     assert_eq!(again, Moved::default());
@@ -81,6 +83,7 @@ async fn many_redriven_messages_each_arrive_once() {
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
     unwanted.count(100).await;
     assert!(handle.stop(LONG).await.settled);
+
     let fixed = Recorder::acks(&setup);
     let _handle = subscribe(&broker, with_dead_letters(), &fixed).await;
     faulty.set(Fault::Slow(Duration::from_millis(10)));
@@ -104,6 +107,7 @@ async fn a_redrive_keeps_its_rate_across_a_restart() {
     setup.publish(&broker, "t", &["a", "b", "c"]).await;
     unwanted.count(3).await;
     assert!(handle.stop(LONG).await.settled);
+
     let pause = Duration::from_secs(10);
     let slowly =
         DeadLetterAction::Redrive { delay: Duration::ZERO, pause, data: Some("new".into()) };
@@ -137,6 +141,7 @@ async fn a_dead_letter_is_in_one_place() {
         setup.publish(&broker, "t", &["a", "b", "c"]).await;
         unwanted.count(3).await;
         assert!(handle.stop(LONG).await.settled);
+
         {
             let all = Filter::default();
             let mut moving = std::pin::pin!(broker.settle_dead_letters("dead", &all, 9, &AT_ONCE));
@@ -148,6 +153,7 @@ async fn a_dead_letter_is_in_one_place() {
             }
         }
         drop(broker);
+
         let broker = setup.broker();
         let dead = broker.dead_letters("dead", &Filter::default(), 9).await.unwrap();
         let (lag, _) = setup.lag(&broker, "t", "g").await;
@@ -166,6 +172,7 @@ async fn the_dead_letters_of_a_replaced_group_go_only_to_a_group_that_is_named()
     setup.publish(&broker, "t", &["a", "b"]).await;
     setup.pass(LONG).await;
     old.stop(LONG).await;
+
     let all = Filter::default();
     let redrive = async |group| {
         broker
@@ -203,6 +210,7 @@ async fn ids_beyond_a_page_are_on_the_next() {
     let _handle = subscribe(&broker, with_dead_letters(), &unwanted).await;
     setup.publish(&broker, "t", &["a"]).await;
     setup.pass(LONG).await;
+
     let all = broker.dead_letters("dead", &Filter::default(), 1).await.unwrap();
     let mut filter = Filter::default();
     filter.ids.extend((1..=DEAD_LETTERS_MAX).map(|earlier| format!("{earlier:020x}")));

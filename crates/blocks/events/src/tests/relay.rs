@@ -60,6 +60,7 @@ async fn relayed_messages_arrive_in_order_with_their_keys() {
             let to = AnyBroker::External(External::new(shared, world(), ""));
             relays.push(Relay::start(Arc::clone(&broker), ("app", "t"), to).unwrap());
         }
+
         let key = |n| if n % 3 == 0 { "k" } else { "" }.to_owned();
         let sent: Vec<_> = (0..100).map(|n| (key(n), n.to_string())).collect();
         for (n, (key, text)) in sent.iter().enumerate() {
@@ -67,6 +68,7 @@ async fn relayed_messages_arrive_in_order_with_their_keys() {
             setup.space().write(relays[n % 2].plan(vec![one]).await.unwrap()).await.unwrap();
             setup.pass(Duration::from_millis(setup.world.random() % 50)).await;
         }
+
         let mut waited = 0;
         while to.got.lock().len() < sent.len() && waited < 1_000 {
             setup.pass(Duration::from_millis(100)).await;
@@ -87,6 +89,7 @@ async fn another_process_takes_over_when_the_relaying_one_dies() {
         let to = AnyBroker::External(External::new(Arc::clone(&to) as _, world(), ""));
         (Relay::start(broker, ("app", "t"), to).unwrap(), space)
     };
+
     let commit = async |(relay, space): &(Relay, Space), texts: &[String]| {
         let messages = texts.iter().map(|text| message(text)).collect();
         space.write(relay.plan(messages).await.unwrap()).await.unwrap();
@@ -115,6 +118,7 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
     let of_prod = slow();
     let of_default = slow();
     unscoped.publish("t", vec![message("unscoped")], setup.soon()).await.unwrap();
+
     let scoped = crate::Broker::open(setup.space(), "prod", setup.settings.clone());
     let mut prod = Relay::start(scoped, ("app", "t"), to(&of_prod)).unwrap();
     prod.adopt(Arc::clone(&unscoped), to(&of_prod));
@@ -124,6 +128,7 @@ async fn a_namespace_relays_messages_stored_without_one_but_not_those_of_the_def
         setup.space().write(relay.plan(vec![message(text)]).await.unwrap()).await.unwrap();
         setup.pass(Duration::from_secs(10)).await;
     }
+
     let texts = |slow: &Slow| slow.got.lock().iter().map(|it| it.1.clone()).collect::<Vec<_>>();
     assert_eq!(texts(&of_prod), ["unscoped", "prod", "prod", "prod", "prod"]);
     assert_eq!(texts(&of_default), ["default"; 4]);
@@ -141,6 +146,7 @@ async fn a_refused_message_holds_back_only_its_key() {
         setup.space().write(relay.plan(vec![one]).await.unwrap()).await.unwrap();
     };
     commit("k", "bad").await;
+
     // More than the relay takes at once.
     let behind: Vec<_> = (0..250).map(|number| format!("behind {number}")).collect();
     for text in &behind {
@@ -153,6 +159,7 @@ async fn a_refused_message_holds_back_only_its_key() {
     }
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(remote.texts(), texts);
+
     *remote.failing.lock() = "nothing";
     commit("k", "last").await;
     setup.pass(Duration::from_secs(4)).await;
@@ -177,9 +184,11 @@ async fn messages_reach_the_broker_of_their_app_also_after_its_topic_has_changed
         setup.pass(Duration::from_secs(5)).await;
     }
     drop(second);
+
     let _second = start(1, "u").await;
     setup.pass(Duration::from_secs(5)).await;
     assert!(remotes[1].texts().is_empty());
+
     *remotes[1].failing.lock() = "nothing";
     setup.pass(Duration::from_secs(5)).await;
     assert_eq!([remotes[0].texts(), remotes[1].texts()], [["0"; 3], ["1"; 3]]);
@@ -195,6 +204,7 @@ async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited()
     let relay = Relay::start(setup.broker(), ("app", "t"), to.clone()).unwrap();
     let both = ["bad", "behind"].map(|text| NewMessage { key: "k".to_owned(), ..message(text) });
     setup.space().write(relay.plan(both.into()).await.unwrap()).await.unwrap();
+
     let all = Filter::default();
     let redrive = async |text: &'static str| {
         let letters = to
@@ -208,6 +218,7 @@ async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited()
             Vec::from_iter(letters.iter().map(|it| (&*it.notes.cause, &*it.notes.topic))),
             [("refused", "t")]
         );
+
         let paced = DeadLetterAction::Redrive {
             delay: Duration::from_secs(1),
             pause: Duration::ZERO,
@@ -218,6 +229,7 @@ async fn a_message_that_stays_refused_becomes_a_dead_letter_that_can_be_edited()
     };
     setup.pass(Duration::from_secs(8 * 86_400)).await;
     assert_eq!(remote.texts(), ["behind"]);
+
     redrive("bad").await;
     redrive("fixed").await;
     assert_eq!(remote.texts(), ["behind", "fixed"]);
@@ -234,6 +246,7 @@ async fn a_runtime_that_awaits_subscribers_publishes_nothing_and_holds_up_no_oth
         let relay = Relay::start(Arc::clone(&outbox), ("app", "t"), to.clone()).unwrap();
         (remote, to, relay)
     };
+
     let (remote, to, relay) = start(Gate::closed(Duration::ZERO));
     let store_events = async || {
         setup.space().write(relay.plan(vec![message("outbox")]).await.unwrap()).await.unwrap();
@@ -242,6 +255,7 @@ async fn a_runtime_that_awaits_subscribers_publishes_nothing_and_holds_up_no_oth
         to.publish("t", vec![delayed], setup.soon()).await.unwrap();
         setup.pass(A_WHILE).await;
     };
+
     let published_by = async |remote: &Remote| {
         setup.pass(A_WHILE).await;
         let mut texts = remote.texts();

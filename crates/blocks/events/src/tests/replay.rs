@@ -10,6 +10,7 @@ async fn a_group_continues_at_the_replay_position() {
     let setup = Setup::new();
     let broker = setup.broker();
     broker.keep_handled(KeepHandled { time: LONG * 10, ..KeepHandled::default() });
+
     let consumer = Recorder::acks(&setup);
     let other = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
@@ -26,6 +27,7 @@ async fn a_group_continues_at_the_replay_position() {
         broker.replay("t", "g", &Place::Time(later)).await.unwrap(),
         Replayed { offset: 2, messages: 2 }
     );
+
     handle.ended().await;
     drop(handle);
     for (place, expected) in [
@@ -44,6 +46,7 @@ async fn a_group_continues_at_the_replay_position() {
         handle.stop(LONG).await;
     }
     assert_eq!(other.texts().len(), 4);
+
     let unknown = broker.replay("t", "unknown", &Place::Start).await;
     assert!(matches!(unknown, Err(GroupError::NoGroup { .. })), "{unknown:?}");
     let wrong = broker.replay("t", "g", &Place::Event("7".to_owned())).await;
@@ -78,6 +81,7 @@ async fn handled_messages_are_retained_by_count() {
     setup.publish(&broker, "t", &["a", "b", "c", "d", "e"]).await;
     setup.pass(Duration::from_secs(60)).await;
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 3));
+
     handle.stop(LONG).await;
     setup.publish(&broker, "t", &["f", "g", "h", "i", "j"]).await;
     setup.pass(LONG).await;
@@ -93,6 +97,7 @@ async fn handled_messages_are_retained_by_size() {
         broker.keep_handled(KeepHandled { time: LONG * 10, bytes, ..KeepHandled::default() });
     };
     keep(100_000);
+
     let consumer = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &consumer).await;
     let text = "x".repeat(10_000);
@@ -102,11 +107,13 @@ async fn handled_messages_are_retained_by_size() {
         setup.publish(&broker, "t", &vec!["x"; if published == 3 { 2_100 } else { 0 }]).await;
         setup.pass(Duration::from_secs(60)).await;
     }
+
     assert_eq!(
         setup.lag(&broker, "t", "g").await,
         (0, 9),
         "each takes a little more than its text"
     );
+
     keep(25_000);
     setup.publish(&broker, "t", &[&text]).await;
     setup.pass(Duration::from_secs(60)).await;
@@ -129,6 +136,7 @@ async fn a_paused_group_gets_nothing_until_it_is_resumed() {
     setup.pass(LONG).await;
     assert_eq!(consumer.texts().len(), 0);
     assert!(broker.stats().await.unwrap()[0].groups[0].paused);
+
     // The pause is durable.
     handle.stop(LONG).await;
     let _handle = subscribe(&broker, options("t", "g"), &consumer).await;

@@ -11,6 +11,7 @@ async fn a_group_resumes_at_its_cursor() {
     let broker = setup.broker();
     let texts = numbers(300);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     // Every third message is being handled when the crash comes.
     let recorder = Recorder::slow(&setup, |seen| {
         let held = seen.text.parse::<u32>().unwrap() % 3 == 0;
@@ -46,6 +47,7 @@ async fn acknowledgements_above_the_floor_survive_several_crashes() {
     let broker = setup.broker();
     let texts = numbers(300);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let is_held = |text: &str| text.parse::<u32>().unwrap() % 30 == 0;
     let recorder = Recorder::slow(&setup, move |seen| {
         let held = is_held(&seen.text);
@@ -84,6 +86,7 @@ async fn attempts_and_pauses_survive() {
     setup.publish(&broker, "t", &["bad"]).await;
     let mut asked = options("t", "g");
     asked.retry.backoff = Backoff::Constant { delay: Duration::from_secs(100) };
+
     let failing = Recorder::new(&setup, |_| Verdict::retry("not yet"));
     let handle = subscribe(&broker, asked.clone(), &failing).await;
     let first = failing.count(1).await;
@@ -94,6 +97,7 @@ async fn attempts_and_pauses_survive() {
     let _handle = subscribe(&broker, asked, &recorder).await;
     let again = recorder.count(1).await;
     assert_eq!(again[0].attempt, 2);
+
     let pause = again[0].at.since(first[0].at);
     assert_eq!(pause, Duration::from_secs(100), "the rest of the pause, not a new one");
     recorder.count(3).await;
@@ -113,6 +117,7 @@ async fn a_clock_that_jumps_back_lengthens_no_pause() {
     setup.pass(Duration::from_millis(10)).await;
     drop((handle, broker));
     setup.world.jump_wall(-1_000 * 60 * 60 * 24 * 365);
+
     let broker = setup.broker();
     let recorder = Recorder::acks(&setup);
     let start = outrigger_kernel::World::mono(&*setup.world);
@@ -132,6 +137,7 @@ async fn messages_in_flight_are_redelivered_uncounted() {
         let _handle = subscribe(&broker, options("t", "g"), &stuck).await;
         assert_eq!(stuck.count(1).await[0].attempt, 1);
     }
+
     let recorder = Recorder::acks(&setup);
     let handle = subscribe(&broker, options("t", "g"), &recorder).await;
     recorder.count(1).await;

@@ -40,6 +40,7 @@ impl Stalled {
         setup.settings.held_max = 10;
         let broker = setup.broker();
         broker.set_component_group(&StorageName::default(), "g");
+
         let keyed = |text: &String| NewMessage { key: "k".to_owned(), ..message(text) };
         let all = numbers(BACKLOG).iter().map(keyed).chain([message("other")]).collect();
         let stamps = broker.publish("t", all, setup.soon()).await.unwrap();
@@ -52,6 +53,7 @@ impl Stalled {
             };
             Box::pin(world.sleep(time).map(|()| verdict))
         });
+
         let handle = subscribe(&broker, for_ever(), &recorder).await;
         setup.pass(WHILE).await;
         (Self { setup, broker, stamps, handle }, recorder)
@@ -116,6 +118,7 @@ async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
     let Stalled { setup, broker, handle, .. } = Stalled::new().await;
     drop(handle);
     assert!(setup.lag(&broker, "t", "g").await.1 < 20, "most have left the log");
+
     let stranger = Recorder::acks(&setup);
     broker.set_component_group(&StorageName::from_text("other"), "its");
     let _stranger = subscribe(
@@ -125,12 +128,14 @@ async fn a_renamed_group_gets_the_failing_message_and_its_backlog() {
     )
     .await;
     broker.set_component_group(&StorageName::default(), "new");
+
     let recorder = Recorder::acks(&setup);
     for _start in 0..2 {
         let handle = subscribe(&broker, options("t", "new"), &recorder).await;
         setup.pass(WHILE).await;
         handle.stop(WHILE).await;
     }
+
     let mut texts = recorder.texts();
     texts.retain(|text| text != "other");
     assert_eq!(texts, numbers(BACKLOG));

@@ -224,6 +224,7 @@ async fn an_event_that_is_relayed_alone_is_given_up_only_while_the_broker_takes_
     }
     assert!(relay("other").await);
     assert!(!relay("bad").await);
+
     rig.fail_for("");
     assert!(!relay("in an outage").await);
     assert!(!relay("bad").await);

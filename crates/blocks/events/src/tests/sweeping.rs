@@ -20,15 +20,18 @@ async fn messages_settled_by_every_group_are_deleted() {
             Verdict::Ack
         }
     });
+
     let _fast = subscribe(&broker, options("t", "fast"), &fast).await;
     let mut asked = options("t", "slow");
     asked.delivery_timeout = Some(LONG * 10);
+
     let _slow = subscribe(&broker, asked, &slow).await;
     let texts = numbers(2_500);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
     fast.count(2_500).await;
     setup.pass(Duration::from_secs(10)).await;
     assert_eq!(setup.lag(&broker, "t", "fast").await, (0, 2_500), "the slow group needs it all");
+
     permits.add_permits(2_200);
     slow.count(2_201).await;
     setup.pass(Duration::from_secs(10)).await;
@@ -60,6 +63,7 @@ async fn a_failed_message_survives_the_deletion_of_its_log() {
     let setup = Setup::new();
     let broker = setup.broker();
     setup.publish(&broker, "t", &["bad", "good"]).await;
+
     let recorder = Recorder::new(&setup, |seen| {
         if seen.text == "bad" && seen.attempt < 3 {
             Verdict::retry("not yet")
@@ -70,17 +74,20 @@ async fn a_failed_message_survives_the_deletion_of_its_log() {
     let mut asked = options("t", "g");
     asked.retry.backoff =
         outrigger_resilience::Backoff::Constant { delay: Duration::from_secs(60) };
+
     let handle = subscribe(&broker, asked.clone(), &recorder).await;
     recorder.count(2).await;
     setup.pass(Duration::from_secs(30)).await;
     assert_eq!(stored(&setup).await, 0);
     assert_eq!(setup.lag(&broker, "t", "g").await, (1, 0));
+
     drop((handle, broker));
     let broker = setup.broker();
     let handle = subscribe(&broker, asked, &recorder).await;
     recorder.count(4).await;
     assert!(handle.stop(LONG).await.settled);
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
+
     // Nothing is left of it in any table of the group.
     let group = crate::tables::GroupKeys::new("b", "t", "g");
     let snapshot = setup.space().snapshot(outrigger_keyspace::Level::Linearizable).await.unwrap();
@@ -100,6 +107,7 @@ async fn without_groups_messages_are_kept_for_the_retention_time() {
     setup.publish(&broker, "t", &["young"]).await;
     setup.pass(day * 2).await;
     assert_eq!(stored(&setup).await, 2);
+
     setup.pass(day * 2).await;
     assert_eq!(stored(&setup).await, 1);
     let recorder = Recorder::acks(&setup);
@@ -123,9 +131,11 @@ async fn a_forgotten_group_keeps_nothing() {
     setup.pass(Duration::from_secs(60)).await;
     assert_eq!(stored(&setup).await, 0);
     assert!(!recorder.texts().contains(&"c".to_owned()));
+
     let stats = broker.stats().await.unwrap();
     assert_eq!(stats[0].groups.len(), 1);
     assert!(!handle.stop(LONG).await.settled);
+
     // When it subscribes again, it is a new group.
     let again = Recorder::acks(&setup);
     let _again = subscribe(&broker, options("t", "g"), &again).await;
@@ -183,6 +193,7 @@ async fn copies_of_dead_letters_stay_until_a_retention_is_set() {
     setup.publish(&broker, "orders", &["a"]).await;
     setup.pass(day * 8).await;
     assert_eq!(stored(&setup).await, 1);
+
     broker.keep_dead_letters_for(&StorageName::from_text("shop"), "", Some(day));
     setup.pass(day).await;
     assert_eq!(stored(&setup).await, 0);
@@ -197,6 +208,7 @@ async fn a_tail_does_not_change_how_long_events_and_dead_letters_stay() {
     let _handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
     setup.publish(&broker, "t", &["unread"]).await;
     setup.publish(&broker, "orders", &["dead"]).await;
+
     let tail = Recorder::acks(&setup);
     let _tail = subscribe(&broker, options("t", &format!("{TAIL_GROUP}1")), &tail).await;
     tail.count(2).await;

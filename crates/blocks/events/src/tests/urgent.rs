@@ -36,6 +36,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     let broker = setup.broker();
     let texts = numbers(1_000);
     setup.publish(&broker, "t", &texts.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let consumer = slow(&setup);
     let handle = subscribe(&broker, one_at_a_time(), &consumer).await;
     setup.pass(Duration::from_millis(2_500)).await;
@@ -44,6 +45,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     broker.publish("t", messages, setup.soon()).await.unwrap();
     setup.pass(Duration::from_secs(6)).await;
     assert_eq!(consumer.texts(), ["0", "1", "2", "x", "again", "y", "again", "3", "4"]);
+
     // It stays settled, and the other messages still arrive.
     assert!(handle.stop(LONG).await.settled);
     drop(broker);
@@ -55,6 +57,7 @@ async fn an_urgent_message_overtakes_a_backlog() {
     assert_eq!((texts.len(), &*texts[0]), (1_000 - 5 + 2, "5"));
     assert_eq!(texts[texts.len() - 2..], ["late", "keyed"]);
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
+
     // No row of it is left.
     setup.publish(&broker, "t", &["last"]).await;
     setup.pass(LONG).await;
@@ -73,6 +76,7 @@ async fn any_number_of_messages_may_be_urgent() {
     let first = numbers(2_000);
     let then = numbers(3_000);
     setup.publish(&broker, "t", &first.iter().map(String::as_str).collect::<Vec<_>>()).await;
+
     let messages = then.iter().map(|text| urgent(&format!("u{text}"))).collect();
     broker.publish("t", messages, setup.soon()).await.unwrap();
     let consumer = Recorder::acks(&setup);
@@ -80,6 +84,7 @@ async fn any_number_of_messages_may_be_urgent() {
     setup.pass(LONG).await;
     let mut texts = consumer.texts();
     assert_eq!(texts.len(), 5_000);
+
     let overtaken = texts.iter().take(1_500).filter(|text| text.starts_with('u')).count();
     assert!(overtaken >= 1_000, "{overtaken}");
     texts.sort();

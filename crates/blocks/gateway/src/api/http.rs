@@ -82,6 +82,7 @@ async fn create(
     if new.roles.len() > ROLES_MAX {
         return Err(malformed("a key has at most 64 roles"));
     }
+
     let lifetime = new
         .lifetime
         .as_deref()
@@ -89,6 +90,7 @@ async fn create(
         .transpose()
         .map_err(|why| malformed(&why.to_string()))?
         .flatten();
+
     let expires_ms = lifetime.map(|lifetime| now.plus(lifetime).0);
     let stored = StoredKey {
         subject,

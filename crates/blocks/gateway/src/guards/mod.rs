@@ -117,6 +117,7 @@ impl<'a> Audit<'a> {
             open_methods: BTreeSet::new(),
             rewrites: BTreeMap::new(),
         };
+
         for (index, site) in audit.sites.iter().enumerate() {
             for (host, paths) in &site.hosts.0 {
                 for rule in paths.all.iter().map(|entry| &entry.rule.spec) {
@@ -127,6 +128,7 @@ impl<'a> Audit<'a> {
                 }
             }
         }
+
         for written in rules_of(&all) {
             if audit.guard_of(written).is_none() {
                 audit.add_open_rule(written);
@@ -142,6 +144,7 @@ impl<'a> Audit<'a> {
                 self.open_methods.insert(method);
             }
         }
+
         let replacement = rule.filters.path.as_ref().filter(|path| path.replaces_prefix);
         for one in rule.matches.iter().filter(|one| one.kind == PathMatch::Prefix) {
             let prefix = one.path.trim_end_matches('/');
@@ -178,6 +181,7 @@ impl<'a> Audit<'a> {
         if !rule.filters.is_empty_list || self.restricting.is_empty() {
             return None;
         }
+
         let used: BTreeSet<_> =
             self.rules.values().flat_map(|other| self.guards_of(*other)).collect();
         let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
@@ -187,6 +191,7 @@ impl<'a> Audit<'a> {
             .policies
             .iter()
             .any(|(name, policy)| policy.is_restricted && !used.contains(name.as_str()));
+
         (has_unused_policy || is_covered).then(|| Issue {
             severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
             code: codes::NOT_IN_FORCE.id,
@@ -221,6 +226,7 @@ impl<'a> Audit<'a> {
         if self.places_of_rule.contains_key(&rule.origin) || self.is_of_other_gateway(route) {
             return None;
         }
+
         let name = &document.head.name;
         Some(Issue {
             severity: Severity::Error,
@@ -298,6 +304,7 @@ impl<'a> Audit<'a> {
         if !probe.gets_past_guard(winner, whereabouts) {
             return None;
         }
+
         let has_rewrite =
             other.rule.filters.path.is_some() || probe.guarded.rule.filters.path.is_some();
         let admits_strangers = |name: &String| {
@@ -307,6 +314,7 @@ impl<'a> Audit<'a> {
                     && policy.options.allowed_addresses.is_empty()
             })
         };
+
         let is_plain = !has_rewrite
             && !probe.is_one_level_of(winner)
             && of_other.iter().all(|policy| own.contains(policy) || admits_strangers(policy));

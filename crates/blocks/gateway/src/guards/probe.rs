@@ -100,6 +100,7 @@ impl<'a> Probe<'a> {
         paths.extend(
             rewrites.filter_map(|(from, to)| Some(format!("{from}{}", target.strip_prefix(to)?))),
         );
+
         let methods: BTreeSet<&str> = match one.method {
             Some(method) => BTreeSet::from([method]),
             None if guarded.route.is_grpc => BTreeSet::from(USUAL_METHODS),
@@ -167,12 +168,14 @@ impl<'a> Probe<'a> {
         if self.is_guess && at_same_host && is_own_path {
             return false;
         }
+
         // Both are starts of the target, so the shorter one is the wider.
         let own_start = sent(own, self.one, start_of(self.one));
         let other_start = sent(other, &winner.spec, start_of(&winner.spec));
         if other_start.len() < own_start.len() {
             return true;
         }
+
         // As with `POST /orders` guarded beside an open `/orders`.
         let takes_whole_prefix =
             winner.spec.kind == PathMatch::Prefix && winner.spec.method.is_none();

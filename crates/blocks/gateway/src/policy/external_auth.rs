@@ -44,6 +44,7 @@ impl ExternalAuth {
         if let Some(name) = passed.iter().find(|name| client::is_of_runtimes(name)) {
             return Err(HeaderError::OfRuntime(name.clone()).into());
         }
+
         spec.sign_in.as_deref().map(header_value).transpose()?;
         Ok(Self {
             url: ServiceUrl::parse(&spec.url).map_err(PolicyError::Url)?,
@@ -80,6 +81,7 @@ impl ExternalAuth {
             _ => Ok(response),
         });
         self.outage.note(policy, &response);
+
         let mut response = response.map_err(|_| {
             Refusal::new(&codes::UNAVAILABLE, "logins cannot be checked at the moment")
         })?;
@@ -87,6 +89,7 @@ impl ExternalAuth {
         if !response.status().is_success() {
             return Ok(ControlFlow::Break(self.refusal(head, response.map(body::full))));
         }
+
         let answer = response.headers();
         for name in &self.passed {
             remove_headers(&mut head.headers, |given| is_spelling_of(given, name));
@@ -94,6 +97,7 @@ impl ExternalAuth {
                 head.headers.append(name, value.clone());
             }
         }
+
         // It may have renewed the session.
         visitor.cookies.extend(answer.get_all(header::SET_COOKIE).iter().cloned());
         if visitor.login.is_none() {
@@ -120,6 +124,7 @@ impl ExternalAuth {
             let is_credential = [header::AUTHORIZATION, header::COOKIE].contains(name);
             is_of_resource || !is_credential && self.replaces(name)
         });
+
         // The service must judge the host that has chosen the route, whatever a proxy has passed on.
         let named = head.headers.get(header::HOST).and_then(|value| value.to_str().ok());
         let host =
@@ -132,6 +137,7 @@ impl ExternalAuth {
                 HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static("")),
             );
         }
+
         if let Some(identity) = visitor.identity() {
             identity.write_to(&mut headers);
         }

@@ -121,14 +121,17 @@ impl Policy {
             )?,
             (None, _) => None,
         };
+
         let limiter = match old {
             Some(old) if old.spec.rate_limit == spec.rate_limit => old.limiter.clone(),
             _ => spec.rate_limit.map(|limit| Limiter::new(name, limit, context.world.random())),
         };
+
         // In a cluster, the author of a policy has no right to the files of the gateway's pod.
         let is_confined = is_resolved(document);
         let load_contract = if is_confined { Contract::load_confined } else { Contract::load };
         let load_proto = if is_confined { Transcoder::load_confined } else { Transcoder::load };
+
         // Always read again: a file that the document refers to may have changed, which `spec` does not show.
         let contract = spec
             .openapi
@@ -175,6 +178,7 @@ impl Policy {
         if let Some(jwt) = &self.jwt {
             problems.extend(jwt.problems(app, &format!("the RoutePolicy {name}")));
         }
+
         if let Some(cause) = self.external_auth.as_ref().and_then(|auth| auth.outage.cause()) {
             let what = format!(
                 "the RoutePolicy {name} cannot check logins, so its routes respond with 503"
@@ -185,6 +189,7 @@ impl Policy {
                     .next("start that service, or correct externalAuth.url"),
             );
         }
+
         if let Some(cause) = self.limiter.as_ref().and_then(|limiter| limiter.outage.cause()) {
             let what =
                 format!("each process counts the rate limit of the RoutePolicy {name} by itself");
@@ -224,11 +229,13 @@ impl Policy {
         let address = visitor.sender.address;
         let is_allowed =
             self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
+
         // A client that a proxy could not name may be any of the denied ones.
         let may_be_denied = address.is_unspecified() && !self.denied_addresses.is_empty();
         if !is_allowed || may_be_denied || Network::any_has(&self.denied_addresses, address) {
             return Err(forbidden());
         }
+
         if let Some(identity) = self.identify(host, head).await? {
             visitor.login = Some(identity);
         }
@@ -238,6 +245,7 @@ impl Policy {
         {
             return Ok(ControlFlow::Break(reply));
         }
+
         if let Some(allow) = &self.allow {
             if let Some(identity) = visitor.identity() {
                 head.extensions.insert(Claims(identity.claims.clone()));
@@ -268,6 +276,7 @@ impl Policy {
             if name != header::AUTHORIZATION || matches!(checked_key, KeyCheck::Valid(_)) {
                 head.headers.remove(name);
             }
+
             match checked_key {
                 KeyCheck::Valid(identity) => return Ok(Some(identity)),
                 // The request may have a token instead.
@@ -284,6 +293,7 @@ impl Policy {
                 }
             }
         }
+
         let Some(jwt) = &self.jwt else {
             return self.key_header.as_ref().map_or(Ok(None), |name| {
                 let detail = format!("the request has no API key in the header {name}");
@@ -294,6 +304,7 @@ impl Policy {
             let detail = "the request has more than one Authorization header";
             return Err(unauthorized(WANTS_TOKEN, detail));
         }
+
         match Box::pin(jwt.pass("", head)).await {
             Ok(()) => {
                 Ok(head.extensions.remove().map(|Claims(claims)| Arc::new(Identity::of(claims))))
@@ -330,6 +341,7 @@ impl Policy {
                 }
                 checked => checked.map(drop),
             };
+
         match checked.map_err(broken) {
             Err(refusal) if *is_enforced => Err(refusal),
             checked => Ok((content, checked.err())),

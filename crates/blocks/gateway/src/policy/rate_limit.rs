@@ -112,6 +112,7 @@ impl Limiter {
             ));
             queue
         });
+
         // A limit that is changed counts anew.
         let client =
             format!("{} {} {subject} {address}", self.limit.calls, self.limit.period.as_nanos());
@@ -140,6 +141,7 @@ impl Ledger {
                 batch.clear();
                 continue;
             }
+
             let deadline = Deadline::after(world, STORE_TIMEOUT);
             let deciding = self.space.transact(deadline, |tx| self.decide(tx, &batch));
             let decided = match within(world, deadline, deciding).await {
@@ -150,6 +152,7 @@ impl Ledger {
             if decided.is_err() {
                 paused_until = world.mono().plus(COOLDOWN);
             }
+
             for (waiting, refusal) in batch.drain(..).zip(decided.unwrap_or_default()) {
                 if let Some(retry_after) = refusal {
                     let _has_left = waiting.refusal.send(retry_after);
@@ -171,6 +174,7 @@ impl Ledger {
                 .or_default()
                 .push(index);
         }
+
         let reads: Vec<_> = by_client.keys().map(|key| tx.get(&USAGE, key)).collect();
         let rows = try_join_all(reads).await?;
         let now = self.space.now();
@@ -181,6 +185,7 @@ impl Ledger {
             for index in requests {
                 refusals[*index] = usage.take(self.limit, now).err();
             }
+
             if usage != before {
                 tx.put(
                     &USAGE,

@@ -21,6 +21,7 @@ pub(super) fn is_avoided(site: &Site, asked: &RequestView<'_>, entry: &Entry) ->
     let method = FoldedPath::new(path.as_str());
     let is_own = |backend: &Backend| rule.backends.iter().any(|own| own.name == backend.name);
     let is_open = rule.policies.iter().all(|policy| !policy.is_restricted);
+
     // An open rule wins only where it also decides about the method's JSON requests.
     let never_wins = is_open && !serves(entry, method.as_str());
     let hosts = patterns(asked.host).filter_map(|pattern| site.hosts.0.get(pattern));

@@ -44,6 +44,7 @@ fn is_spelling_of_guarded(site: &Site, asked: &RequestView<'_>, entry: &Entry) -
     if is_plain && site.folded_guards.0.is_empty() {
         return false;
     }
+
     for folding in FoldedPath::all(asked.path) {
         let path = &format!("/{}", folding.as_str());
         let folded = RequestView { path, ..*asked };
@@ -70,6 +71,7 @@ pub(crate) fn refuse_bypass(
     if asked.is_grpc {
         return Err(Refusal::malformed(BadPath::NotGrpc));
     }
+
     let refusal =
         || Refusal::malformed(format!("{ambiguity}, which could lead past a rule of the gateway"));
     if entry.rule.policies.iter().any(|policy| policy.judges_paths()) {

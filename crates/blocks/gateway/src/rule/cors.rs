@@ -25,6 +25,7 @@ impl Cors {
                 items.join(", ")
             })
         };
+
         let origin = |origin: &String| {
             let origin = origin.to_ascii_lowercase();
             origin
@@ -90,6 +91,7 @@ impl Cors {
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
         ];
         remove_headers(response, |name| replaced.contains(name));
+
         let Some(origin) = origin.filter(|origin| self.allows(origin)) else { return };
         let exposed = if self.exposed == "*" && self.allows_credentials {
             // With credentials, a browser does not take `*` for all.
@@ -103,6 +105,7 @@ impl Cors {
             response
                 .insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
+
         if let Some(exposed) = exposed {
             response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
         }

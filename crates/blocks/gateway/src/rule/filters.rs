@@ -25,6 +25,7 @@ impl HeaderChanges {
             }
             name => Ok(name),
         };
+
         let parse = |pairs: &[(String, String)]| {
             pairs
                 .iter()
@@ -84,6 +85,7 @@ pub(crate) fn redirect(
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut reply = Reply::new(body::empty());
     *reply.status_mut() = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
+
     let location =
         HeaderValue::from_bytes(format!("{scheme}://{host}{port}{path}{query}").as_bytes());
     reply.headers_mut().extend(location.map(|location| (header::LOCATION, location)));

@@ -103,6 +103,7 @@ impl Named {
         if policies.iter().filter(|policy| policy.transcoder.is_some()).count() > 1 {
             return Err(RuleError::SecondTranscoder);
         }
+
         // Idempotency keys, caches and limits go by one identity, so only the first login names the client.
         let mut later_logins = policies.iter().filter(|policy| policy.has_login()).skip(1);
         if let Some(policy) =
@@ -129,6 +130,7 @@ impl Rule {
             canonical(&path.text)
                 .map_err(|error| RuleError::Replacement { path: path.text.clone(), error })?;
         }
+
         let backend = |backend: &spec::Backend| {
             let changes = [&filters.request, &backend.filters.request];
             let is_changed =
@@ -147,6 +149,7 @@ impl Rule {
                 response: HeaderChanges::new(&backend.filters.response)?,
             })
         };
+
         let (route, _) = &order;
         let name = match &spec.name {
             Some(rule) => format!("{route}/{rule}"),

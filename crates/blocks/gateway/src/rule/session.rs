@@ -120,6 +120,7 @@ impl Visit<'_> {
         let shared_pin = self.pins.iter().find(|pin| pin.backend == hash(backend));
         let instance = shared_pin.map_or(0, |pin| pin.instance);
         self.pin = Some(Pin { rule: self.session.rule, backend: hash(backend), instance });
+
         let value = HeaderValue::try_from(format!("{}~{instance:x}", self.id));
         headers.extend(value.map(|value| (marks::SESSION, value)));
         Some(backend)
@@ -147,6 +148,7 @@ impl Visit<'_> {
             let instance = if *backend == new.backend { &new.instance } else { instance };
             value.push_str(&format!("~{rule:x}.{backend:x}.{instance:x}"));
         }
+
         if !is_header {
             let age = match lifetime {
                 Some(lifetime) if *is_permanent => format!("; Max-Age={}", lifetime.as_secs()),

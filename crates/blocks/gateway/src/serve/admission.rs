@@ -47,6 +47,7 @@ impl Admission {
             self.request_id = id.map(|id| (name, id));
             head.headers.extend(self.request_id.clone());
         }
+
         for policy in &rule.policies {
             if let ControlFlow::Break(reply) = policy.admit(host, head, &mut self.visitor).await? {
                 return Ok(ControlFlow::Break(reply));

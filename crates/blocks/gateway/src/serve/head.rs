@@ -24,6 +24,7 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
                 .iter()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte))
     };
+
     if let Some(value) = value
         && is_single
         && is_plain(&value)

@@ -38,6 +38,7 @@ impl<'a> Ingress<'a> {
             );
             return Err(refusal.header(header::CONNECTION, "close"));
         }
+
         // Backends trust the header then, so it must not come from a client at any listener.
         if self.table.named.has_client_certificates {
             remove_headers(headers, |name| is_spelling_of(name, &CLIENT_CERTIFICATE));

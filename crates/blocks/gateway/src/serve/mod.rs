@@ -73,6 +73,7 @@ pub(crate) async fn answer(
         session: None,
         admission: Admission::new(sender),
     };
+
     let origin = head.headers.get(header::ORIGIN).cloned();
     let (mut reply, code) = match exchange.route(ingress, client, &mut head, &mut body).await {
         Ok(reply) => (reply, None),
@@ -85,6 +86,7 @@ pub(crate) async fn answer(
         upload::discard(&host.world, body);
     }
     exchange.complete(&mut reply, origin);
+
     let served = metrics::Served {
         started,
         trace: &exchange.trace,
@@ -118,6 +120,7 @@ impl<'a> Exchange<'a> {
         if head.method == Method::CONNECT || !head.uri.path().starts_with('/') {
             return Err(Refusal::malformed("the request must have a path"));
         }
+
         let path = path::parse(head.uri.path()).map_err(Refusal::malformed)?;
         let name = head::host_name(&authority);
         if let Some(token) = path.as_str().strip_prefix(CHALLENGE_PATH)
@@ -126,6 +129,7 @@ impl<'a> Exchange<'a> {
         {
             return Ok(Reply::new(body::full(response)));
         }
+
         let site = ingress.site(&name, client)?;
         let query = head.uri.query().unwrap_or_default();
         let has_policies = !ingress.table.named.policies.is_empty();
@@ -140,6 +144,7 @@ impl<'a> Exchange<'a> {
         if let Some(reply) = self.preflight(site, &asked) {
             return Ok(reply);
         }
+
         let entry = routing::choose(site, &asked, &mut self.varies, has_policies)?;
         // From here on, a refusal too gets the headers of the rule and is counted under its name.
         self.entry = Some(entry);
@@ -149,6 +154,7 @@ impl<'a> Exchange<'a> {
         {
             return Ok(reply);
         }
+
         if let Some(to) = &entry.rule.spec.filters.redirect {
             let path = filters::rewrite(path, &entry.spec.path, to.path.as_ref())?;
             return Ok(filters::redirect(
@@ -186,15 +192,18 @@ impl<'a> Exchange<'a> {
         };
         let variant = self.variant(backend, &head.headers);
         entry.rule.request.apply(&mut head.headers);
+
         let mark = |headers: &mut HeaderMap| {
             headers.insert(marks::GATEWAY, named.clone());
             headers.extend(variant.map(|variant| (marks::VARIANT, variant.into())));
         };
+
         // A mirror does not get what is meant for one backend, such as its credentials.
         let mirrored =
             (!entry.rule.mirrors.is_empty() && upgrading.is_none()).then(|| Box::new(head.clone()));
         backend.request.apply(&mut head.headers);
         mark(&mut head.headers);
+
         let mut body = self.check(&entry.rule, head, &path, body).await?;
         let mut forward = Forward {
             host: self.host,
@@ -206,10 +215,12 @@ impl<'a> Exchange<'a> {
             head,
             path,
         };
+
         if let Some(mut copy) = mirrored {
             mark(&mut copy.headers);
             mirror::start(&forward, &copy, &mut body);
         }
+
         let mut reply = call(&mut forward, body, upgrading).await?;
         download::watch(self.host, &backend.name, reply.body_mut());
         if let Some(session) = &mut self.session {
@@ -238,6 +249,7 @@ impl<'a> Exchange<'a> {
         if asked.method != Method::OPTIONS || !asked.headers.contains_key(header::ORIGIN) {
             return None;
         }
+
         let method = asked.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
         let method = &Method::from_bytes(method.as_bytes()).ok()?;
         let found = [RequestView { method, ..*asked }, *asked]
@@ -277,6 +289,7 @@ impl<'a> Exchange<'a> {
         if !self.is_grpc {
             upload::check_length(body, bytes_max)?;
         }
+
         let mut body = std::mem::take(body);
         for policy in rule.policies.iter().filter(|policy| policy.spec.openapi.is_some()) {
             let (checked, violation) =
@@ -299,6 +312,7 @@ impl<'a> Exchange<'a> {
             rule.response.apply(reply.headers_mut());
             self.admission.compress(rule, reply);
         }
+
         // After the rule's changes, which must not remove these.
         let headers = reply.headers_mut();
         self.admission.add_headers(headers);

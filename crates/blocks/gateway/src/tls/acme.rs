@@ -142,6 +142,7 @@ impl<'a> Renewal<'a> {
             (cause, _) => cause.clone(),
         };
         certificate.failure.store(failure.map(Arc::new));
+
         let stored = Issued::from_pem(issuance.pem.as_bytes(), issuance.pem.as_bytes()).ok();
         let due_in =
             stored.as_ref().map_or(Duration::ZERO, |certificate| certificate.until_renewal(now));
@@ -153,6 +154,7 @@ impl<'a> Renewal<'a> {
             return Ok(due_in);
         }
         self.space.while_held().await;
+
         let lease = |row: Issuance| (row == issuance).then(|| row.leased(self.space.now()));
         if self.change(&ISSUANCES, hostname, lease).await? {
             let attempt = Attempt { account: self.issuer.account(), expiry };
@@ -173,6 +175,7 @@ impl<'a> Renewal<'a> {
         if let Err(error) = &ordered {
             tracing::warn!(hostname, %error, "no certificate could be obtained");
         }
+
         let LastResponse { is_refusal, retry_after } = **last_response.load();
         let outcome = |mut row: Issuance| {
             let now = self.space.now();
@@ -206,6 +209,7 @@ impl<'a> Renewal<'a> {
         let mut order = self.new_order(&client).await?;
         let count = |row: Issuance| Some(row.counted(attempt, self.space.now()));
         self.change(&ISSUANCES, &self.issuer.hostname, count).await?;
+
         let mut authorizations = order.authorizations();
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
             if authorization.status == AuthorizationStatus::Pending {
@@ -219,6 +223,7 @@ impl<'a> Renewal<'a> {
                 challenge.set_ready().await?;
             }
         }
+
         let polling = RetryPolicy::new().timeout(ORDER_WITHIN);
         if order.poll_ready(&polling).await? != OrderStatus::Ready {
             return Err(OrderError::Challenge(
@@ -263,6 +268,7 @@ impl<'a> Renewal<'a> {
             let credentials = serde_json::from_str(&current.credentials)?;
             return Ok(builder.from_credentials(credentials).await?);
         }
+
         let settings = &self.issuer.settings;
         let contact = settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();

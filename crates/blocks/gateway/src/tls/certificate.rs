@@ -161,6 +161,7 @@ impl Certificate {
                 )),
             });
         }
+
         if let Some(current) = current.filter(|current| current.ends_soon(now)) {
             let verb = if current.ends > now { "expires soon" } else { "has expired" };
             let problem = ListedProblem::new(

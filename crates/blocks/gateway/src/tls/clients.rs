@@ -75,6 +75,7 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Option<Identity> {
             _ => None,
         })
         .collect();
+
     // Certificates of workloads often differ only in their alternative names.
     let subject = match (parsed.subject().iter_common_name().next(), names.first()) {
         (None, Some(name)) => (*name).to_owned(),

@@ -127,6 +127,7 @@ impl Tls {
                 ),
             ));
         }
+
         let open = |(name, source): (&String, Source)| {
             let find = |tls: &Self| {
                 tls.certificates.iter().find(|certificate| certificate.source == source).cloned()
@@ -137,6 +138,7 @@ impl Tls {
             let opened =
                 previous.and_then(find).map_or_else(|| Certificate::open(name, source), Ok);
             let opened = opened.map_err(|error| error.of(&format!("the certificate {name}")))?;
+
             // A new directory, which may be mistyped, does not cost a name its certificate.
             let mut former = previous.into_iter().flat_map(|tls| &tls.certificates);
             if opened.current.load().is_none()
@@ -199,6 +201,7 @@ impl Tls {
                     }
                     Ok(())
                 });
+
             if let Err(error) = &reloaded
                 && port.failure.load().is_none()
             {

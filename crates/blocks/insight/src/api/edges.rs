@@ -87,10 +87,12 @@ pub(super) async fn list(
     };
     // A system that is younger than the range would otherwise show a fraction of its rates.
     let first_ms = read(&recorder.space, range, selection, add).await?.unwrap_or_default();
+
     // Only the sums know all outside services: the counts of a single interval may not say so.
     let known_apps: BTreeSet<_> =
         sums.0.iter().flat_map(|((app, ..), edge)| servers(app, edge)).collect();
     served.retain(|name, _| known_apps.contains(name.as_str()));
+
     let from_ms = first_ms.clamp(range.from_ms, range.to_ms);
     let end_ms = range.to_ms.min(recorder.space.now().0.saturating_sub(DELAY_MS));
     let length_ms = end_ms.saturating_sub(from_ms);
@@ -109,6 +111,7 @@ pub(super) async fn list(
             .take_while(|part| part + part_ms / 2 < end_ms);
         AppTraffic { app, figures: figures(&counts, length_ms), rates: parts.map(rate).collect() }
     });
+
     let edges = sums.0.into_iter().map(|((app, ..), edge)| ShownEdge {
         app: app.into(),
         kind: edge.kind(),
@@ -136,6 +139,7 @@ pub(super) async fn series(
         sums.entry(start_ms).or_default().merge(&edge.counts)
     })
     .await?;
+
     let step_ms = range.step.step_ms();
     let end_ms = space.now().0.saturating_sub(DELAY_MS);
     // An interval that has just begun is too short to tell a rate.

@@ -216,18 +216,21 @@ async fn find_traces(
                 "some operations, perhaps: a runtime has been too busy to keep all".to_owned(),
             );
         }
+
         for (node, why) in gaps {
             let apps = node.app_names().collect::<Vec<_>>().join(", ");
             missing.insert(format!("process {} ({apps}): {why}", node.instance.pid));
         }
         Ok::<_, Fault>(spans)
     };
+
     let mut ids = query.traces.clone();
     if ids.is_empty() {
         let mut spans = ask(query).await?;
         newest(&mut spans, query.sample.get() == Some("true"));
         ids = spans.into_iter().map(|span| span.trace_id).collect();
     }
+
     let mut by_trace = BTreeMap::<_, Vec<Span>>::new();
     if !ids.is_empty() {
         for span in ask(&SpanQuery { traces: ids.clone(), ..SpanQuery::default() }).await? {

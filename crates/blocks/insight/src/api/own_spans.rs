@@ -48,6 +48,7 @@ pub(crate) fn own(recorder: &Recorder, query: &SpanQuery) -> Result<Vec<Span>, F
             true
         }));
     }
+
     let least_ms = query.least_ms.get().map(|text| text.trim().parse::<f64>());
     let least_us = 1_000.0
         * least_ms

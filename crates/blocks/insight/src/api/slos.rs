@@ -96,6 +96,7 @@ async fn set(x: &Exchange<'_>, request: Request<'_, SetSlo>) -> Result<Empty, Fa
         with_store(x, slos.evaluate(None)).await?;
         KnownApps::gather(x.host, slos).await.qualify(&mut spec, &x.host.namespace);
     }
+
     let has_room = with_store(x, slos.put(&name, &spec, x.deadline)).await?;
     if !has_room {
         return Err(Fault::new(
@@ -117,6 +118,7 @@ async fn delete(x: &Exchange<'_>, request: Request<'_, DeleteSlo>) -> Result<Emp
     if !existed {
         return Err(not_found(&name));
     }
+
     if let Some(last) = last {
         let post: alerts::Post<'_> =
             &|url, json| Box::pin(alerts::post(Arc::clone(x.host), url, json));

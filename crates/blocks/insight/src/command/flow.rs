@@ -63,6 +63,7 @@ fn text(flow: &EventFlow) -> Vec<String> {
             if after.is_empty() { String::new() } else { format!(" after {}", after.join(", ")) };
         format!("  {verb} by {app} ({total}{failed}){after}")
     };
+
     let mut lines = vec![name(&flow.event)];
     lines.extend(flow.publishers.iter().map(|app| line("published", app)));
     lines.extend(flow.consumers.iter().map(|app| line("handled", app)));
@@ -96,6 +97,7 @@ pub(crate) fn mermaid(events: &[EventFlow]) -> Vec<String> {
             format!("n{id}[\"{text}\"]")
         }
     };
+
     for flow in events {
         let event = node(Node::Event, name(&flow.event));
         for publisher in &flow.publishers {
@@ -107,6 +109,7 @@ pub(crate) fn mermaid(events: &[EventFlow]) -> Vec<String> {
                     .map(|cause| format!("  {} -.-> {event}", node(Node::Event, name(cause)))),
             );
         }
+
         lines.extend(
             flow.consumers
                 .iter()

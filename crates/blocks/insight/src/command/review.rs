@@ -57,6 +57,7 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
     let format = args.client_args.output.format();
     // The last requests of a test run must be in it.
     outrigger_kernel::World::sleep(&*context.world, COUNTS_DELAY).await;
+
     let query = RangeQuery { since: Some(args.since.clone()).into(), ..RangeQuery::default() };
     let mut review = GetReview::call(&client, []).query(&query).send("review").await?;
     if review.operations == 0 {
@@ -68,6 +69,7 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
         return Err(failure
             .help("run the apps' usual work or their tests first, with a --history-size above 0"));
     }
+
     review.findings.retain(|finding| {
         !args.allow.iter().any(|Allowance { rule, app }| {
             *rule == finding.rule && app.as_ref().is_none_or(|app| app.as_str() == finding.app)
@@ -85,6 +87,7 @@ pub(super) async fn run(args: ReviewArgs, context: Context) -> Outcome {
             output::text(&format!("    {}", same_rule[0].remedy));
             output::line("");
         }
+
         let findings = review.findings.len();
         let operations = review.operations;
         let traces = review.traces;

@@ -93,6 +93,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
             .at(&issue.origin)
             .help(issue.remedy));
     }
+
     let is_slo = |document: &&Manifest| is_meant_as_slo(&document.to_json());
     let slos = documents.iter().filter(is_slo).map(|document| {
         let wrong = |why: String| {
@@ -104,6 +105,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
         if let Some(why) = slip(&json) {
             return Err(wrong(why));
         }
+
         let name = json["metadata"]["name"]
             .as_str()
             .ok_or_else(|| wrong("metadata.name is missing, or is not text".to_owned()))?
@@ -112,6 +114,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
             let why = "all namespaces share the names of SLOs unless they are isolated: leave out metadata.namespace, give each SLO a name of its own, and name its app as NAMESPACE/ID";
             return Err(wrong(why.to_owned()));
         }
+
         let spec = serde_json::from_value(json["spec"].take())
             .map_err(|error| wrong(format!("spec: {error}")))?;
         Objective::new(&name, &spec).map_err(|why| wrong(why.to_string()))?;
@@ -120,6 +123,7 @@ fn read(file: &Path) -> Result<Vec<(String, SloSpec)>, Failure> {
         }
         Ok((name, spec))
     });
+
     let slos = slos.collect::<Result<Vec<_>, Failure>>()?;
     if slos.is_empty() {
         return Err(Failure::new(

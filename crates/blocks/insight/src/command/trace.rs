@@ -52,6 +52,7 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
             Err(failure) => return Err(failure),
         }
     }
+
     let query = SpanQuery {
         failed: args.failed.then_some(true).into(),
         least_ms: args.slower.map(|time| time.as_secs_f64() * 1_000.0).into(),
@@ -64,6 +65,7 @@ pub(super) async fn run(args: TraceArgs, context: Context) -> Outcome {
     {
         return Err(failure);
     }
+
     let columns = [Column("TRACE", "id"), Column("TOOK", "took"), Column("WHAT", "what")];
     if format == OutputFormat::Table {
         let rows = list.traces.iter().map(|trace| {
@@ -106,6 +108,7 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             (_, _, 2..) => format!(" (attempt {})", span.attempts),
             _ => String::new(),
         };
+
         let guess = if span.is_parent_guessed { " (parent guessed)" } else { "" };
         let took = time(same.iter().map(|span| span.duration_us).sum());
         lines.push(format!(
@@ -113,6 +116,7 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             time(span.start_us - start_us),
             span.title()
         ));
+
         let word = if span.outcome == SpanOutcome::Failed { "failed" } else { "degraded" };
         if span.outcome != SpanOutcome::Ok {
             let decision = if span.decision.is_empty() {
@@ -123,6 +127,7 @@ pub(crate) fn story(trace: &Trace) -> Vec<String> {
             lines.push(format!("{:19}{indent}  {word}: {}{decision}", "", span.cause));
         }
     }
+
     if trace.is_cut {
         lines.push("The trace has more spans than are shown.".to_owned());
     }

@@ -52,6 +52,7 @@ pub(crate) async fn run(slos: &Slos, host: impl Fn() -> Option<Arc<Host>>) {
             if objectives(&*snapshot).await?.is_empty() {
                 return Ok(false);
             }
+
             drop(snapshot);
             if let Some(host) = host()
                 && lease(slos, holder).await?
@@ -62,6 +63,7 @@ pub(crate) async fn run(slos: &Slos, host: impl Fn() -> Option<Arc<Host>>) {
             }
             Ok::<_, StoreFault>(true)
         };
+
         let next = Deadline::after(world, INTERVAL);
         match within(world, Deadline::after(world, LEASE_TIME), Box::pin(round)).await {
             Ok(Ok(false)) => drop(changes.changed().await),
@@ -126,6 +128,7 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
         if has_moved {
             changed.unsent.push(message(slo, None, now).json);
         }
+
         // A new webhook gets what the old one has not taken, which ends with this state.
         if is_news || state.unsent.is_empty() {
             changed.unsent.push(json);
@@ -133,6 +136,7 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
         changed.unsent.drain(..changed.unsent.len().saturating_sub(UNSENT_MAX));
         replace(slos, &objective.name, &mut state, changed).await?;
     }
+
     while let Some(json) = state.unsent.first() {
         let posted = match &objective.webhook {
             Some(url) => post(url.clone(), json.clone()).await,
@@ -150,6 +154,7 @@ async fn notify_one(slos: &Slos, slo: &Evaluated, post: Post<'_>) -> Result<(), 
                     Some(Example { time_ms, cause: cause.to_string(), trace_id: String::new() });
             }
         }
+
         replace(slos, &objective.name, &mut state, changed).await?;
         if posted.is_err() {
             break;
@@ -220,6 +225,7 @@ fn message(
         }
         None => format!("The SLO {name} of {app} no longer alerts"),
     };
+
     let json = json!({
         // Chat systems read these three as markup.
         "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),

@@ -38,6 +38,7 @@ pub(crate) fn slip(document: &Value) -> Option<String> {
     if !has_kind(document) {
         return Some("it has the spec of an SLO: write kind: SLO".to_owned());
     }
+
     // A key with `x-` is the usual place for YAML anchors.
     if let Some(key) = keys(document).find(|key| !TOP_KEYS.contains(key) && !key.starts_with("x-"))
     {
@@ -77,6 +78,7 @@ mod tests {
             "spec": { "calls": { "app": "till" }, "target": "99%" },
         });
         assert_eq!(slip(&right), None);
+
         for (key, value, advice) in [
             ("latency", json!("1s"), "latency under spec"),
             ("operaton", json!("/pay"), "operation under spec.calls"),

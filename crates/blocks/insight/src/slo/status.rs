@@ -73,6 +73,7 @@ impl Slos {
             {
                 tx.put(&ALERTS, key, &AlertState { has_new_webhook: true, ..alert }, None);
             }
+
             let has_room = old.is_some()
                 || tx.scan(&SLOS.range(&()), SLOS_MAX, Direction::Forward).await?.entries.len()
                     < SLOS_MAX;
@@ -118,11 +119,13 @@ impl Slos {
         if objectives.is_empty() {
             return Ok(Vec::new());
         }
+
         let rows = Scan::new(&*snapshot, &ALERTS, ALERTS.range(&())).rows().await?;
         let mut alerts: BTreeMap<_, _> =
             rows.into_iter().map(|row| (row.key.0, row.value)).collect();
         let mut cache = self.cache.lock().await;
         cache.refresh(&*snapshot, objectives).await?;
+
         let now_ms = self.space.now().0;
         let mut evaluated = Vec::new();
         for (index, objective) in cache.objectives.iter().enumerate() {
@@ -134,6 +137,7 @@ impl Slos {
             };
             evaluated.push(Evaluated { objective: objective.clone(), status, stored });
         }
+
         drop(cache);
         for slo in &mut evaluated {
             if let Some(host) = host
@@ -160,6 +164,7 @@ impl Cache {
         if self.objectives != objectives {
             *self = Self { failures: vec![None; objectives.len()], objectives, ..Self::default() };
         }
+
         for step in [HOURS, MINUTES] {
             let intervals = history::intervals(snapshot, step).await?;
             self.intervals.retain(|(of, start_ms), _| {
@@ -197,6 +202,7 @@ impl Cache {
         if edge.kind() == EdgeKind::Call && edge.counts.unresolved < edge.counts.total() {
             self.note_app(&edge.target);
         }
+
         for ((objective, sum), latest) in
             self.objectives.iter().zip(tallies).zip(&mut self.failures)
         {
@@ -234,6 +240,7 @@ fn status(objective: &Objective, tallies: &Tallies, stored: &AlertState, now_ms:
         let reason = format!("the error budget burns {rate:.1} times too fast over {long} and still does over {short}: {bad} of {total} are bad");
         Alert { severity: rule.severity.to_owned(), reason, since: None }
     });
+
     // The rest of a webhook's address is often its secret.
     let origin = |url: String| url.splitn(4, ['/', '?']).take(3).collect::<Vec<_>>().join("/");
     SloStatus {

@@ -15,6 +15,7 @@ async fn an_app_is_busy_for_a_minute_or_two_after_it_has_handled_an_event() {
         observer.observe(&Observation::new(kind, ("bus", "paid"), Duration::ZERO, Outcome::Ok));
         recorder.flush().await;
     }
+
     let turn = Observation::new(EdgeKind::Workflow, ("", "order"), Duration::ZERO, Outcome::Ok);
     recorder.observer(StorageName::from_text("flow")).observe(&Observation { count: 0, ..turn });
     recorder.flush().await;

@@ -53,12 +53,14 @@ async fn instances_add_up_and_a_crash_loses_only_the_last_interval() {
         second.observe(&call("till", "orders/1234567890123456789"));
         space.world().sleep(Duration::from_millis(100)).await;
     }
+
     crashing.abort();
     space.world().sleep(Duration::from_secs(10)).await;
     for step in [FINEST, MINUTES, HOURS] {
         assert!((1_975..=2_000).contains(&total(&space, step).await), "{step:?}");
     }
     assert!(stored(&space, HOURS).await.iter().all(|edge| edge.operation == "GET /orders/{id}"));
+
     let revision = async || space.snapshot(Level::Local).await.unwrap().revision();
     let before = revision().await;
     space.world().sleep(Duration::from_secs(3_600)).await;
@@ -79,6 +81,7 @@ async fn a_pattern_does_not_hide_the_path_of_an_slo() {
         .put("pay", &spec, Deadline::after(&**space.world(), due))
         .await
         .unwrap();
+
     let (_, observer, _task) = process(&space);
     for path in ["orders/mine", "orders/pay"] {
         observer.observe(&Observation { path: Some(path), ..call("till", "/orders/{name}") });
@@ -118,6 +121,7 @@ async fn the_edges_of_an_slo_keep_their_names_beyond_the_limits() {
             .await
             .unwrap();
     }
+
     let (recorder, observer, _task) = process(&space);
     observer.observe(&call("till", "/"));
     space.world().sleep(Duration::from_secs(5)).await;
@@ -146,6 +150,7 @@ async fn forty_days_stay_within_age_and_room() {
             history::trim(&space, room).await.unwrap();
             space.world().sleep(Duration::from_secs(3_600)).await;
         }
+
         let snapshot = space.snapshot(Level::Local).await.unwrap();
         let kept = history::intervals(&*snapshot, HOURS).await.unwrap();
         assert!(hours.contains(&kept.len()), "{} hours in {room} bytes", kept.len());
@@ -169,6 +174,7 @@ async fn under_load_processes_keep_the_same_traces_and_all_of_them_afterwards() 
     observe(1 << 100, Outcome::Failed(&"500"));
     space.world().sleep(Duration::from_secs(10)).await;
     observe(1 << 101, Outcome::Ok);
+
     let [first, second] = all.each_ref().map(|(it, ..)| {
         it.spans.select(|_| true).into_iter().map(|span| span.trace_id).collect::<BTreeSet<_>>()
     });
@@ -211,6 +217,7 @@ async fn calls_that_find_no_app_count_for_the_one_that_their_id_named_last() {
         calls.iter().for_each(|call| observer.observe(call));
         recorder.flush().await;
     };
+
     let found = |target| Observation { target, ..call("", "/") };
     let missing = |id| {
         let mut missing = Observation { outcome: Outcome::Failed(&"no app"), ..call(id, "/") };
@@ -218,6 +225,7 @@ async fn calls_that_find_no_app_count_for_the_one_that_their_id_named_last() {
         missing
     };
     hours_later(0, &[("a", "till"), ("a", "cart"), ("", "cart")].map(found)).await;
+
     // The second time is beyond the hours that are searched for the first calls.
     for _ in 0..2 {
         hours_later(20, &["till", "typo"].map(missing)).await;

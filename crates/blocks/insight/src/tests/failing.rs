@@ -17,6 +17,7 @@ async fn an_edge_is_a_problem_while_it_keeps_failing() {
     let space = space();
     let recorder = Recorder::new(space.clone(), 1 << 20);
     let observer = recorder.observer(StorageName::from_text("shop"));
+
     // `x` is a failure, and `.` a success.
     let after = async |outcomes: &str, seconds| {
         for outcome in outcomes.chars() {
@@ -39,6 +40,7 @@ async fn an_edge_is_a_problem_while_it_keeps_failing() {
     assert_eq!(after("", 1).await, None);
     assert_eq!(after("xxxxxxx", 299).await, Some(Error));
     assert_eq!(after("", 62).await, None);
+
     for rare in [".x", "x", "x", "x"] {
         assert_eq!(after(rare, 1_800).await, None);
     }
@@ -62,6 +64,7 @@ async fn substitutes_are_a_problem_unless_a_flag_asks_for_them() {
     }
     call("prices", Outcome::Ok);
     recorder.flush().await;
+
     let found = problems(&space, &Apps::default()).await.unwrap();
     assert!(matches!(&found[..], [one] if one.cause.ends_with("500")), "{found:?}");
     space.world().sleep(Duration::from_secs(31)).await;
@@ -84,6 +87,7 @@ async fn paths_with_names_in_them_hide_no_failures() {
         call("users", &format!("/ann{n}"), Outcome::Failed(&"500"));
         recorder.flush().await;
     }
+
     let found = problems(&space, &Apps::default()).await.unwrap();
     let expected = ["shop /checkout", "users on many paths"];
     assert_eq!(
@@ -110,6 +114,7 @@ async fn a_route_is_listed_when_the_hour_has_no_name_left_for_it() {
     recorder.flush().await;
     (0..900).for_each(|n| call(&format!("/cap{n}"), Outcome::Ok));
     recorder.flush().await;
+
     let found = problems(&space, &Apps::default()).await.unwrap();
     let found: Vec<_> = found.into_iter().map(|one| one.what).collect();
     assert_eq!(found, ["web calls shop /checkout, which keeps failing"]);

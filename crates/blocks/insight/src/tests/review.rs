@@ -77,6 +77,7 @@ fn a_span_is_drawn_below_the_request_that_was_open_in_its_app() {
         span("mail", Activity, "send", 7_000, 500),
         span("mail", Call, "smtp", 7_100, 100),
     ];
+
     let expected = [
         "shop till",
         "-till store",
@@ -88,9 +89,11 @@ fn a_span_is_drawn_below_the_request_that_was_open_in_its_app() {
         "-----mail smtp",
     ];
     assert_eq!(outline(spans), expected);
+
     let alone =
         [span("mail", Workflow, "greet", 0, 9_000), span("mail", Activity, "send", 400, 500)];
     assert_eq!(outline(alone.into()), ["mail greet", "-mail send"]);
+
     // The clock of `till` is behind.
     assert_eq!(
         outline(vec![
@@ -172,12 +175,14 @@ fn shared_stores() {
         found(&[("a", uses("set", Some(""))), ("b", uses("get", Some("")))], &[]),
         ["shared-store:a"]
     );
+
     let at = |name: &str, location: &str| Edge {
         target: name.into(),
         location: Some(location.into()),
         ..uses("set", Some(""))
     };
     assert_eq!(found(&[("a", at("x", "db")), ("b", at("y", "db"))], &[]).len(), 2);
+
     for (a, b) in [
         (at("x", "one"), at("x", "other")),
         (uses("get", Some("")), uses("get", Some(""))),

@@ -58,6 +58,7 @@ async fn a_fast_burn_pages_and_ends_with_its_short_window() {
         "a new SLO has its history"
     );
     assert_eq!(healthy.webhook.as_deref(), Some("http://hooks.test"));
+
     // At 10 %, the 1.44 % of an hour are exceeded in the ninth minute.
     minutes(&space, 8, 900, 100).await;
     assert_eq!(severity(&slos).await, "ticket");
@@ -99,6 +100,7 @@ async fn each_change_reaches_a_webhook_that_was_unavailable_once_and_in_order() 
     round(false).await;
     let failing = status(&slos).await;
     assert!(failing.webhook_failure.is_some() && failing.alert.unwrap().since.is_some());
+
     space.world().sleep(Duration::from_secs(7 * 3_600)).await;
     for is_up in [false, true, true] {
         round(is_up).await;
@@ -119,6 +121,7 @@ async fn an_alert_ends_for_the_app_for_which_it_began() {
     };
     store(&space, vec![edge(EdgeKind::Call, "mail", "POST /send", 0, 10)]).await;
     minutes(&space, 1, 0, 10).await;
+
     let name = status(&slos).await.name;
     for app in ["till", "mail", "other"] {
         let spec = spec(json!({ "calls": { "app": app }, "webhook": "http://hook.test/" }));
@@ -157,6 +160,7 @@ fn slow_and_degraded_operations_are_bad_if_the_slo_says_so() {
     ] {
         assert_eq!(tally(more), Some(Tally { total: 13, bad }));
     }
+
     for (operation, is_watched) in [("post pay", true), ("/pay", true), ("GET /pay", false)] {
         assert_eq!(
             tally(json!({ "calls": { "app": "till.default", "operation": operation } })).is_some(),
@@ -179,6 +183,7 @@ fn an_operation_may_be_written_as_in_a_request_or_an_access_list() {
         "/k/*b",
         "/k/a{rest}",
     ];
+
     let others = ["/*", "/k/*.pdf", "/k/x{rest}"].map(|operation| (operation, false));
     for (operation, is_watched) in watching.map(|it| (it, true)).into_iter().chain(others) {
         let spec = spec(json!({ "calls": { "app": "till", "operation": operation } }));
@@ -236,6 +241,7 @@ async fn a_new_webhook_is_told_of_an_alert_that_has_begun() {
         Box::pin(async { Ok(()) })
     };
     minutes(&space, 1, 0, 10).await;
+
     let name = status(&slos).await.name;
     for hook in ["broken", "first", "first", "second", "second"] {
         let spec = spec(json!({ "webhook": format!("http://{hook}.test/") }));
@@ -260,6 +266,7 @@ fn a_placeholder_stands_for_any_segment_however_many_paths_there_are() {
         &seen,
         Naming { app: &StorageName::from_text("shop"), objectives: &objectives },
     );
+
     let tally: Tally = edges
         .iter()
         .filter_map(|edge| objectives[0].tally(&StorageName::from_text("shop"), edge))

@@ -77,6 +77,7 @@ fn to_value(json: &str, depth: usize) -> serde_json::Result<Value> {
     if depth == DEPTH_MAX && json.starts_with(['[', '{']) {
         return Err(Error::custom(format!("it is nested more than {DEPTH_MAX} levels deep")));
     }
+
     let inner = |json: &RawValue| to_value(json.get(), depth + 1);
     let kind = match json.as_bytes().first() {
         Some(b'{') => {

@@ -84,6 +84,7 @@ impl Handler for AppJobHandler {
             let started = Started::now(world);
             let due = deadline();
             let trace = Trace::root(world, settings.sampling_rate.get());
+
             // Only the deadline applies here. Retries are the job's own, and wait in the store.
             let policy = &Policy::default();
             let state = &PolicyState::default();
@@ -146,6 +147,7 @@ impl AppJobHandler {
         if !trace.context.sampled {
             return;
         }
+
         let failure = done.as_ref().err().map(ToString::to_string);
         self.host.telemetry.span(FinishedSpan {
             // Job names often hold an id, so they are no part of the span's name.
@@ -176,11 +178,13 @@ impl AppJobHandler {
             Err(error) => return Ok(Err(CallFailure::Final(error.to_string()))),
         };
         request.headers_mut().extend(headers);
+
         let response = self.channel.send_admitted(request, due).await;
         let (status, mut rest) = match response {
             Ok(response) => (response.status(), response.into_body()),
             Err(error) => return self.without_response(&error),
         };
+
         // The status decides, but a handler that streams its response is still at work until the end of it.
         while let Some(Ok(_)) = rest.frame().await {}
         Ok(match status {
@@ -203,6 +207,7 @@ impl AppJobHandler {
             }),
         };
         add_binary(&mut headers);
+
         let metadata = MetadataMap::from_headers(headers);
         let request =
             || tonic::Request::from_parts(metadata.clone(), Extensions::new(), event.clone());
@@ -220,6 +225,7 @@ impl AppJobHandler {
         if let Some(error) = call_error(&status) {
             return self.without_response(error);
         }
+
         let why = format!("the app answered {:?}: {}", status.code(), status.message());
         Ok(Err(match status.code() {
             Code::NotFound | Code::Unimplemented => CallFailure::Final(why),

@@ -46,6 +46,7 @@ async fn add(x: Call, request: Request<pb::ScheduleJobRequest>) -> Answer<pb::Sc
         failure_policy: job.failure_policy.as_ref().map(failure_policy_of),
         ..timed(now, WrittenTimes { due: job.due_time, ends: job.ttl })?
     };
+
     let added = find(&x.host)?.add_as_of(now, &job.name, new, overwrite).await;
     added.map_err(|error| fault(&error))?;
     Ok(Response::new(pb::ScheduleJobResponse {}))
@@ -77,6 +78,7 @@ fn to_proto(name: String, job: Job) -> pb::Job {
             max_retries: failure_policy.retries,
         })
     };
+
     let WrittenTimes { due, ends } = written_times(&job);
     let data = data::any(&job);
     pb::Job {

@@ -57,6 +57,7 @@ async fn add(x: &Exchange<'_>, request: Request<'_, ScheduleJob>) -> Result<Empt
         let message = "the job name in the body differs from the one in the path";
         return Err(Fault::new(&codes::JOB_NAME, message));
     }
+
     let (missed, window) = parsed.missed.as_deref().map(missed).transpose()?.unzip();
     let data = data::stored(parsed.content)
         .map_err(|error| malformed(&format!("could not read the job's data: {error}")))?;
@@ -70,6 +71,7 @@ async fn add(x: &Exchange<'_>, request: Request<'_, ScheduleJob>) -> Result<Empt
         missed,
         ..timed(now, WrittenTimes { due: parsed.due, ends: parsed.ends })?
     };
+
     let overwrite = parsed.overwrite.unwrap_or_default();
     let added = find(x.host)?.add_within(now, &name, (new, window.flatten()), overwrite).await;
     added.map_err(|error| fault(&error))?;
@@ -134,6 +136,7 @@ fn shown(name: &str, job: &Job, steering: &Steering) -> ShownJob {
         error: last.failure.clone(),
         attempt: last.attempt,
     });
+
     let WrittenTimes { due, ends } = written_times(job);
     let missed = match job.missed() {
         Missed::Once => None,
@@ -144,6 +147,7 @@ fn shown(name: &str, job: &Job, steering: &Steering) -> ShownJob {
         ),
         Missed::None => Some("none".to_owned()),
     };
+
     ShownJob {
         name: name.to_owned(),
         schedule: Some(job.schedule.clone()).filter(|text| !text.is_empty()),

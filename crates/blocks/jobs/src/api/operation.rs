@@ -68,6 +68,7 @@ fn parse_time(start: Wall, text: &str) -> Result<Wall, Fault> {
         let time = start.to_zoned(TimeZone::UTC).checked_add(text.parse::<Span>().ok()?).ok()?;
         Some(Wall(u64::try_from(time.timestamp().as_millisecond()).unwrap_or(0)))
     };
+
     // A time of day, such as 08:30:00, would pass for a span.
     let after_span = || if text.contains(':') { None } else { after_span() };
     instant(text).or_else(after_duration).or_else(after_span).ok_or_else(|| {
@@ -94,6 +95,7 @@ fn times_as_clients_write_them() {
     ] {
         assert_eq!(times(due, ends).as_deref(), Some(expected));
     }
+
     for wrong in ["", "5", "08:30:00", "R4/PT1S", "P99999Y", "9999999999999999999h", "2027-01-01"] {
         assert_eq!(times(wrong, "1s"), None, "{wrong}");
     }

@@ -44,6 +44,7 @@ pub(crate) async fn problems(
         while let Some(Row { key: (_, name), value, .. }) = jobs.next().await? {
             of_jobs.extend(failing(&app, &name, &value).map(|problem| (name, problem)));
         }
+
         let mut late = due_by(snapshot, &app, late_ms).limit(INSPECTED_MAX).rows().await?;
         let called = being_called(snapshot, &app).limit(INSPECTED_MAX).rows().await?;
         if runs {
@@ -54,6 +55,7 @@ pub(crate) async fn problems(
             // Their calls were interrupted, and only a runtime of the app repeats them.
             late.extend(called);
         }
+
         let cause = if runs {
             "the app has no port, is not ready, or is busy with other jobs"
         } else {
@@ -71,6 +73,7 @@ pub(crate) async fn problems(
                 of_jobs.push((name, problem.since(Wall(since)).cause(cause)));
             }
         }
+
         for (name, problem) in of_jobs {
             let next = if runs {
                 command_line("job show", &[&name], Some(&app))

@@ -143,6 +143,7 @@ async fn backfill(
             "the job {name} runs once, so it has no times to backfill"
         )));
     }
+
     let range = body.range(&*x.host.world, &job.schedule)?;
     let backfill = Backfill::plan(&job.schedule, steering.known_time(&job), &range, 1);
     let backfill = backfill.map_err(refusal)?;

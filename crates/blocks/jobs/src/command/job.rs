@@ -244,6 +244,7 @@ pub(super) async fn run(args: JobArgs, context: Context) -> Outcome {
                 missed: Some(missed),
                 ..JobBody::default()
             };
+
             let client = client_args.runtime.client(&context)?;
             let what = format!("job {name}");
             ScheduleJob::call(&client, [&name]).json(&job).send(&what).await?;

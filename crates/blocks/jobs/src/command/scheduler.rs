@@ -143,6 +143,7 @@ async fn all(owner: Owner, context: &Context) -> Result<Vec<(String, ShownJob)>,
     if app_ids.is_empty() {
         output::note("No app is running here, and jobs are reached through their apps.");
     }
+
     let mut found = Vec::new();
     for app_id in app_ids {
         let jobs = job::list(&client(&app_id, context)?, "").await?;

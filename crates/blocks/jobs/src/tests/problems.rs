@@ -15,6 +15,7 @@ async fn overdue_and_failing_jobs_are_named_until_they_succeed() {
     let running = ["shop".to_owned()].into();
     let found = async || problems(space, &Apps::default(), &running).await.unwrap();
     setup.add("future", setup.at(9_999)).await;
+
     let failure_policy = Some(FailurePolicy { retries: None, pause_ms: 1_000 });
     for number in 0..12 {
         setup.add(&format!("-job {number}"), NewJob { failure_policy, ..setup.at(1) }).await;
@@ -61,6 +62,7 @@ async fn a_job_that_ends_with_a_failure_is_named_for_a_day() {
     setup.pass(30).await;
     process.cancel();
     assert_eq!(found().await.len(), 3);
+
     setup.jobs.delete("deleted").await.unwrap();
     setup.add("scheduled", setup.at(999_999)).await;
     let [left] = &found().await[..] else { panic!("one is left") };

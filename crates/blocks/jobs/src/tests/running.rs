@@ -29,6 +29,7 @@ async fn jobs_that_catch_up_take_turns_with_the_others() {
     for name in ["x", "y"] {
         setup.add(name, setup.at(900)).await;
     }
+
     let _process = setup.process();
     setup.pass(10).await;
     let calls = setup.app.calls.lock();
@@ -85,6 +86,7 @@ async fn a_job_waits_for_an_app_that_is_unreachable_or_unhealthy() {
     setup.app.is_unreachable.store(false, Relaxed);
     setup.pass(20).await;
     assert_eq!(setup.jobs.get("a").await.unwrap().last, None);
+
     setup.app.is_healthy.send_replace(true);
     setup.pass(20).await;
     assert_eq!(setup.calls(), [40]);
@@ -100,6 +102,7 @@ async fn jobs_move_to_another_instance_while_a_long_call_goes_on() {
         setup.add("long", setup.at(1)).await;
         setup.add("later", setup.at(10)).await;
         setup.pass(2).await;
+
         let _second = setup.process_of(&other);
         match trouble {
             "unreachable" => setup.app.is_unreachable.store(true, Relaxed),
@@ -162,6 +165,7 @@ async fn attempts_are_counted_across_restarts_and_the_last_is_shown() {
     *setup.app.fails.lock() = (3, false);
     let failure_policy = Some(FailurePolicy { retries: Some(2), pause_ms: 10_000 });
     setup.add("a", NewJob { failure_policy, due: setup.time(5), ..every("@every 40s") }).await;
+
     let failed = |attempt, next| (attempt, Some("no"), next);
     let expected = [failed(1, 15), failed(2, 25), failed(3, 45), failed(3, 45), (1, None, 85)];
     for expected in expected {
@@ -202,6 +206,7 @@ async fn a_call_does_not_touch_the_job_that_replaces_its_own() {
         setup.add("a", setup.at(1)).await;
         setup.pass(8).await;
         assert_eq!((setup.calls(), setup.count().await), (vec![1, 5], 1));
+
         setup.add("a", every("@every 1s")).await;
         setup.jobs.delete("a").await.unwrap();
         setup.pass(20).await;

@@ -34,6 +34,7 @@ async fn a_pause_skips_times_for_good_and_outlasts_an_overwrite() {
     setup.add("a", job()).await;
     setup.app.takes.store(4, Relaxed);
     setup.pass(12).await;
+
     // The call of second 10 is in progress.
     setup.order(Order::Pause(String::new())).await;
     setup.pass(13).await;
@@ -70,6 +71,7 @@ async fn a_backfill_yields_to_the_jobs_own_times_and_survives_a_change_of_proces
     let text = "TZ=UTC */10 * * * * *";
     setup.add("a", every(text)).await;
     setup.app.takes.store(3, Relaxed);
+
     let range = setup.time(10).unwrap()..=setup.time(40).unwrap();
     setup.order(Order::Backfill(Backfill::plan(text, *range.end(), &range, 1).unwrap())).await;
     setup.pass(4).await;
@@ -78,6 +80,7 @@ async fn a_backfill_yields_to_the_jobs_own_times_and_survives_a_change_of_proces
     setup.pass(19).await;
     let times = setup.times();
     assert_eq!(times[..3], [10, 20, 60]);
+
     let mut sorted = times;
     sorted.sort_unstable();
     assert_eq!(sorted, [10, 20, 30, 40, 60, 70]);

@@ -59,6 +59,7 @@ impl Backfill {
         if times.len() > BACKFILL_TIMES_MAX {
             return Err(OrderError::TooManyTimes);
         }
+
         Ok(Self {
             schedule: text.to_owned(),
             first_ms: first.0,

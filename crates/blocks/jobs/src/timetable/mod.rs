@@ -268,6 +268,7 @@ impl Controls {
         let times = times_from(schedule, first).take_while(|time| *time <= until);
         let times: Vec<Wall> = times.take(COUNTED_MAX + 1).collect();
         let Some(last) = times.last() else { return };
+
         let count = (times.len() <= COUNTED_MAX).then_some(times.len() as u64);
         let last_ms = if count.is_some() { last.0 } else { until.0 };
         let is_continued = |skipped: &Skipped| {

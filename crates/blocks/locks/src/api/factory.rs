@@ -27,6 +27,7 @@ impl Factory for LockFactory {
             Ok(KeyPrefix::Namespace) => unscoped_prefix(),
             prefix => prefix.map_err(|error| unusable(spec.component, &error))?,
         };
+
         let (capabilities, locks) = if spec.backend == Backend::External {
             let locks: Arc<dyn ExternalLocks> = spec.connect()?;
             (locks.capabilities(), AnyLocks::External { locks, world: assembly.world() })

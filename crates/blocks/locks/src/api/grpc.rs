@@ -22,6 +22,7 @@ async fn acquire(x: Call, request: Request<pb::TryLockRequest>) -> Answer<pb::Tr
     let request = request.into_inner();
     let store = LockStore::find(&x.host, &request.store_name)?;
     check_required(&request.resource_id, &request.lock_owner)?;
+
     let seconds = u64::try_from(request.expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
     let ttl = seconds.ok_or_else(|| malformed("expiry_in_seconds is not above 0"))?;
     let resource = store.physical(&request.resource_id)?;

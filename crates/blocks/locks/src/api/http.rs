@@ -96,6 +96,7 @@ async fn acquire(
         mode,
         reentrant: request.reentrant.unwrap_or_default(),
     };
+
     let until = wait.map(|wait| Deadline::after(&*x.host.world, wait));
     let held = operation::acquire(&store, lock_request, until, x.deadline_after(wait)).await?;
     Ok(Json(LockResponse::of(held.as_ref())))

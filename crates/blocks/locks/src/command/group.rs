@@ -87,6 +87,7 @@ pub(super) async fn run(args: GroupArgs, context: Context) -> Outcome {
         GroupCommand::Status { key, .. } => query.key = key.clone().into(),
         GroupCommand::Members { .. } => {}
     }
+
     let status = GetGroup::call(&client, path).query(&query).send(&what).await?;
     match &args.subcommand {
         GroupCommand::Members { .. } => {

@@ -87,6 +87,7 @@ impl NamespaceStatus {
             };
             Some(NamespaceGrant { from: grant.from, to: grant.to, kind: kind.to_owned(), name })
         });
+
         Self {
             name: name.to_owned(),
             state: state.to_owned(),

@@ -48,6 +48,7 @@ pub(crate) async fn gauges(host: &Host) -> Result<Vec<Sample>, StoreFault> {
     if !Placement::of(host).borrow().is_isolated() {
         return Ok(Vec::new());
     }
+
     let NamespaceStatus { name, bytes, max_bytes, datasets, .. } =
         NamespaceStatus::of(host).await?;
     let sample = |gauge, labels, bytes: u64| Sample { gauge, labels, value: bytes as f64 };
@@ -82,6 +83,7 @@ pub fn shared_ids(host: &Arc<Host>) -> Vec<ListedProblem> {
             &StorageName::from(*app),
             what,
         );
+
         Some(problem.cause("neither namespace was created").next(command_line(
             "namespace create",
             &[to_create],
@@ -140,6 +142,7 @@ async fn of_catalog(host: &Arc<Host>) -> Result<Vec<ListedProblem>, StoreFault> 
     let Some(Store(store)) = host.part().get() else { return Ok(Vec::new()) };
     let catalog = catalog::all(store).await?;
     let mut problems = Vec::from_iter(earlier_release(store, &catalog).await);
+
     // Each runtime compares the versions in its own range. Only here are all ranges compared.
     let mut all_runtimes = versions::registered(host);
     all_runtimes.extend(runtimes::isolated(store, &catalog).await);
@@ -153,6 +156,7 @@ async fn of_catalog(host: &Arc<Host>) -> Result<Vec<ListedProblem>, StoreFault> 
                     .next(command_line("namespace create", &[&name], None)),
             );
         }
+
         if namespace.phase() != Phase::Isolated {
             continue;
         }
@@ -176,6 +180,7 @@ fn of_usage(status: &NamespaceStatus) -> Vec<ListedProblem> {
         );
         problems.push(ListedProblem::new(severity, "namespace-quota", "", what));
     }
+
     let growth_max = max_bytes.map_or(GROWTH_BYTES_MAX, |quota| GROWTH_BYTES_MAX.min(quota / 2));
     for dataset in datasets.iter().filter(|dataset| {
         dataset.permanent_bytes.saturating_sub(dataset.grown_from_bytes) >= growth_max

@@ -43,6 +43,7 @@ impl Governor {
                 delayed.check(topic)?;
             }
         }
+
         let mut room =
             (WITH_COPIES_BYTES_MAX as u64).saturating_sub(added_bytes(&transaction.writes));
         for (start, mut events) in events {
@@ -55,6 +56,7 @@ impl Governor {
             for event in &mut events {
                 *event = TopicLog::sent_by(event, &topic.sender);
             }
+
             retain_fitting(&mut events, topic.receivers.len(), &mut room);
             if events.len() < published && origin == Origin::Request {
                 return Err(no_room_for_copies(topic));

@@ -92,6 +92,7 @@ impl Meter {
                 Box::pin(last_usage(&self.catalog.store, self.range)).await.unwrap_or_default();
             self.reading.lock().bytes.get_or_insert(stored.bytes);
         }
+
         let measured = self.measured.notified();
         let is_uncertain = self.reading.lock().is_uncertain(limit);
         self.keep_measuring();
@@ -134,6 +135,7 @@ impl Meter {
         let began = store.world().mono();
         let written = self.reading.lock().written;
         self.reading.lock().is_touched = false;
+
         // The next commit has it tried again.
         let Ok(survey) = Survey::of(store, self.range, self.blocks).await else { return };
         let quota = self
@@ -142,6 +144,7 @@ impl Meter {
             .load()
             .as_ref()
             .and_then(|catalog| catalog.namespace_of(self.range)?.1.bytes_max);
+
         {
             let mut reading = self.reading.lock();
             reading.bytes = Some(survey.bytes());

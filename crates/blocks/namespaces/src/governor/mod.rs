@@ -146,6 +146,7 @@ impl Governor {
         if namespace.next_range == Some(range) {
             return Ok(());
         }
+
         let account = self.account(range);
         let bytes = added_bytes(&transaction.writes);
         if let Some(quota) = namespace.bytes_max
@@ -163,6 +164,7 @@ impl Governor {
                 return Err(over_quota(name, quota));
             }
         }
+
         if let Some(rate) = namespace.commit_rate_max {
             let world = self.catalog.store.world();
             let pacer = if transaction.makes_room { &account.upkeep } else { &account.commits };
@@ -199,6 +201,7 @@ impl Governor {
             }
             keys.push(write.start().clone());
         }
+
         Ok(adds
             && self
                 .engine()
@@ -232,6 +235,7 @@ impl Governor {
         if admitted.is_ok() && !index.topics.is_empty() {
             admitted = Box::pin(self.add_copies(&index, &mut transaction, origin)).await;
         }
+
         match admitted {
             Ok(()) => self.engine().commit(transaction).await,
             Err(refusal) => self.refuse(transaction.id, refusal).await,
@@ -266,6 +270,7 @@ impl Governor {
         if id.is_none() {
             return Err(refusal);
         }
+
         // An engine looks for the id first. If it does not know the id, a read from the future is a conflict.
         let question = Transaction {
             id,

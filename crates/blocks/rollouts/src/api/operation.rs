@@ -47,6 +47,7 @@ pub(super) fn status_of(
             format!("{}s", ms as f64 / 1_000.0)
         }
     };
+
     let step = |step: &Step| {
         format!("{}%:{}", step.percent, step.duration_ms.map_or("manual".to_owned(), time))
     };
@@ -75,6 +76,7 @@ pub(super) fn status_of(
             }
         }
     }
+
     let waits_for = match rollout.next(seen, now, None, false) {
         Next::Wait(what) if !what.is_empty() => Some(what),
         _ => None,

@@ -56,6 +56,7 @@ pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
         })?;
         let percent =
             spellings::percent(share.trim()).map_err(|why| malformed(&why.to_string()))?;
+
         // It may be meant as a fraction of 1, which is a hundred times as much.
         if percent > 0.0 && percent < 1.0 && !share.contains('%') {
             return Err(malformed(&format!(
@@ -67,6 +68,7 @@ pub(super) fn steps(text: &str) -> Result<Vec<Step>, Fault> {
             duration_ms: (time.trim() != "manual").then(|| millis(time)).transpose()?,
         })
     };
+
     let steps = text.split(',').take(STEPS_MAX + 1).map(step).collect::<Result<Vec<_>, Fault>>()?;
     let is_valid = steps.len() <= STEPS_MAX
         && steps.is_sorted_by(|step, next| step.percent < next.percent)
@@ -89,6 +91,7 @@ fn plan(new: NewRollout) -> Result<Rollout, Fault> {
             "versions cannot be compared by fewer than {OUTCOMES_MIN} outcomes"
         )));
     }
+
     Ok(Rollout {
         steps: steps(&new.steps)?,
         bake_ms: millis(new.bake.as_deref().unwrap_or("10m"))?,
@@ -120,6 +123,7 @@ async fn start(
     let mut old = versions(x, &app);
     let mut ready = ready_versions(x, &app);
     old.remove(&plan.version);
+
     let is_deployed = ready.remove(&plan.version);
     let mut page = None;
     let mut unknown_app = None;
@@ -127,6 +131,7 @@ async fn start(
         page = Box::pin(outrigger_insight::api::slos::page_of(x.host, slo)).await?;
         unknown_app = outrigger_insight::api::slos::unknown_app_of(x.host, slo).await?;
     }
+
     change(x, &app, |stored, now| match stored.map(|(latest, _)| latest) {
         Some(latest) if latest.is_running() && repeats(&plan, latest) => Ok(latest.clone()),
         Some(latest) if latest.is_running() => Err(conflict(format!(

@@ -65,6 +65,7 @@ fn run(release: Release, seed: u64) -> Rollout {
                 .change(source, |it| it.record(Wall(now), Some(took), is_failure));
             has_failed |= is_failure && is_new;
         }
+
         // Only a failure of the new version can tip the test of failures.
         if has_failed || now % 5_000 == 1 {
             all.iter_mut().for_each(|it| it.ready_ms = now);

@@ -90,6 +90,7 @@ async fn publish(
     if must_wait(host, attempt, &topic) {
         return Err(Failure(Kind::Unavailable, format!("{pubsub} waits for its subscribers")));
     }
+
     let expects_reply = replies.is_some();
     if let Some(replies) =
         replies.filter(|replies| !Duties::of(host).is_some_and(|duties| duties.has_read(replies)))
@@ -99,6 +100,7 @@ async fn publish(
             format!("the replies in {} cannot be read yet", replies.topic),
         ));
     }
+
     let id_of = |key: &str| {
         if key.is_empty() { String::new() } else { format!("{key}@{}", attempt.instance) }
     };
@@ -115,11 +117,13 @@ async fn publish(
     if let Some(version) = schema_version(host, name, &event.data, &instance).await? {
         event.metadata.insert(names::SCHEMA_VERSION.to_owned(), version.to_string());
     }
+
     if expects_reply {
         // An attempt after one that got no reply has to be delivered again.
         event.metadata.remove(names::MESSAGE_ID);
         event.metadata.insert(outrigger_events::REPEATS.to_owned(), "true".to_owned());
     }
+
     let published = continuing(topic.publish(event, &trace, attempt.deadline)).await;
     published.map(|()| Json::NULL).map_err(|fault| {
         let kind = match fault.effect() {
@@ -169,6 +173,7 @@ async fn lock(
     let world = &*host.world;
     // The clock of a test does not jump during an attempt, so there the pauses between attempts do the waiting.
     let longest = if world.sandbox().is_some() { Duration::ZERO } else { LOCK_ATTEMPT };
+
     // It ends before its deadline, so that it can say who has the key.
     let until =
         Deadline::after(world, (attempt.deadline.remaining(world.mono()) / 10 * 9).min(longest));
@@ -180,6 +185,7 @@ async fn lock(
         let Some(other_mark) = held.map_err(|error| unavailable(error.to_string()))? else {
             return Ok(Json::NULL);
         };
+
         let changes: Vec<_> = watches.iter_mut().map(|watch| Box::pin(watch.changed())).collect();
         if changes.is_empty()
             || until.expired(world.mono())

@@ -39,6 +39,7 @@ pub(super) async fn run(host: Arc<Host>, space: Space, stop: CancellationToken) 
             host.world.sleep(PAUSE).await;
         }
     };
+
     if stop.run_until_cancelled(first).await.is_some() {
         let task = |slot: outrigger_work::Slot| {
             let serving = slot.draining.run_until_cancelled_owned(serve(
@@ -86,6 +87,7 @@ async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
             {
                 by_instance.entry(&row.value.instance.first_run).or_default().push(row);
             }
+
             let mut deletes = Vec::new();
             for (run, (done, failure)) in by_instance
                 .keys()
@@ -94,6 +96,7 @@ async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
                 deletes.extend(done);
                 failed.extend(failure.map(|why| ((*run).clone(), why)));
             }
+
             let delete = || async {
                 space.write_making_room(deletes.clone()).await.map_err(StoreFault::from)
             };
@@ -101,6 +104,7 @@ async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
                 until_done(&*host.world, "announcements", delete).await;
             }
         }
+
         let Some(why) = failed.into_values().next() else {
             problem = None;
             changes.changed().await;
@@ -111,6 +115,7 @@ async fn serve(host: Arc<Host>, space: Space, range: KeyRange) {
             host.world.sleep(PAUSE).await;
             continue;
         }
+
         let what = "the starts and ends of workflows are not announced";
         let listed =
             ListedProblem::new(Severity::Error, "announcements-stuck", &host.storage_name(), what);
@@ -145,6 +150,7 @@ async fn publish(host: &Host, Announcement { id, instance }: &Announcement) -> R
         "time": rfc3339(Wall(at_us / 1_000)),
         "error": instance.failure.as_ref().map(|failure| &failure.error_message),
     });
+
     let data = Json::from(data).with("output", parsed(instance.output.as_ref()));
     let event_id = match instance.retries() {
         0 => format!("{}:{stage}", instance.first_run),

@@ -64,6 +64,7 @@ impl AppWait {
             return Next::Read;
         };
         self.is_wanted |= !matches!(conflict, GroupConflict::Undecided);
+
         let waited = now.since(self.since);
         if self.is_wanted {
             Next::Report(conflict)

@@ -45,6 +45,7 @@ impl Call<'_> {
         let headers =
             request_headers(&self.host.app_id, declared, self.attempt, !self.content.is_null())?;
         let address = &self.current_app(address, &headers).await?;
+
         // Asked before the call, since this very response may end the rollout.
         let without_route = self.meaning_of_missing_route(address);
         let reply = self.send(address, &headers).await?;
@@ -81,6 +82,7 @@ impl Call<'_> {
         let task = self.attempt.task;
         let first_sent = task.until_ms.map_or(0, |until| until.saturating_sub(task.timeout_ms));
         headers.insert(identity::FIRST_SENT, first_sent.into());
+
         let until = Deadline::after(world, RESPONSE_AWAITED_FOR).earliest(self.attempt.deadline);
         while until.remaining(world.mono()) > 2 * ASKED_EVERY {
             world.sleep(ASKED_EVERY).await;
@@ -167,6 +169,7 @@ fn request_headers(
         (names::SAGA_ID, &id),
         (names::COMPENSATES, undone),
     ];
+
     let of_runtime = of_runtime.into_iter().filter(|(_, value)| !value.is_empty());
     let mut headers = HeaderMap::new();
     for (name, value) in of_runtime.chain(declared.iter().map(|(name, value)| (&**name, &**value)))
@@ -199,6 +202,7 @@ async fn outcome(address: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<J
             }
         };
     };
+
     let who = if head.headers.contains_key(names::DEGRADED) { "a fallback for " } else { "" };
     let text = String::from_utf8_lossy(&content.unwrap_or_default()).trim().to_owned();
     let failure = Failure(
@@ -207,6 +211,7 @@ async fn outcome(address: &str, attempt: &Attempt<'_>, reply: Reply) -> Result<J
             .trim_end()
             .to_owned(),
     );
+
     // The runtime's own advice on a key is not the app's wish for a pause.
     if head.headers.contains_key(names::IDEMPOTENCY) {
         return Err(failure);
@@ -293,6 +298,7 @@ fn only_an_answer_of_the_app_itself_is_a_success_or_a_refusal() {
             )]),
         )
     };
+
     let plain = [204, 302, 403, 409, 429, 503].map(|status| of(status, ("a", "b")));
     let kinds = [Kind::Unknown, Kind::Denied, Kind::Conflict, Kind::Unavailable, Kind::Failed];
     assert_eq!((plain[0], &plain[1..]), (None, &kinds.map(Some)[..]));

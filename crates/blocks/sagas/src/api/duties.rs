@@ -86,6 +86,7 @@ impl Duties {
                 topic: reply.topic.clone(),
             }
         }));
+
         let mut duties: Vec<_> = replies.into_iter().map(Duty::Replies).collect();
         for document in documents {
             let policies = document.options().schedules;

@@ -145,12 +145,14 @@ async fn start(
     if !input.is_empty() {
         parse::<json::Json>(content)?;
     }
+
     if !Duties::of(x.host).is_some_and(|duties| duties.versions.borrow().contains_key(&*name)) {
         return Err(Fault::new(
             &codes::SAGA_NOT_FOUND,
             format!("the app {} has no saga {name}", x.host.app_id),
         ));
     }
+
     let id = query.id.get().unwrap_or_default().to_owned();
     let input = (!input.is_empty()).then(|| input.to_owned());
     let start = Start { id, name: name.into_owned(), input, ..Start::default() };
@@ -166,6 +168,7 @@ async fn start(
         workflows.extension(EXTENSION).get(&answer.id, Until::Ended, false),
     )
     .await;
+
     if let Ok(Ok(Some(Found { instance, .. }))) = ended {
         api::status(&instance).clone_into(&mut answer.runtime_status);
         answer.output = api::output_of(&instance)?.map(|output| parsed(Some(&output)));

@@ -27,6 +27,7 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
             }
             _ => return None,
         };
+
         let what = format!("the saga {id} ({}) {what}", instance.name);
         let cause = if status.cause.is_empty() {
             "a step still runs or waits".to_owned()

@@ -37,12 +37,14 @@ impl Duties {
             stopping: CancellationToken::new(),
             announcer_ended: CancellationToken::new(),
         });
+
         let documents = &host.components.load_full().workflows;
         let destinations = documents.iter().filter_map(|document| {
             let TopicName { pubsub, topic } = document.announce.clone()?;
             Some((document.head.name.clone(), Destination { pubsub, topic }))
         });
         workflows.set_destinations(&destinations.collect());
+
         // A trigger whose saga has gone would start a workflow in code.
         duties.retain(&duties.wanted(host));
         let sagas = documents
@@ -54,12 +56,14 @@ impl Duties {
         if is_first {
             duties.begin(host);
         }
+
         let world = &*host.world;
         let mut topics = duties.sagas.reply_topics();
         let settled = async {
             drop(topics.wait_for(Option::is_some).await);
             join_all(ready.iter().map(CancellationToken::cancelled)).await;
         };
+
         // An app without documents does not wait for a store that may be unreachable.
         let timeout = if documents.is_empty() && space.can_be_unavailable() {
             Duration::ZERO
@@ -78,6 +82,7 @@ impl Duties {
             }
         });
         self.sagas.spawn(schedules::sweep(Arc::clone(host), self.sagas.space().clone()));
+
         let announcing =
             announcer::run(Arc::clone(host), self.sagas.space().clone(), self.stopping.clone());
         let ended = self.announcer_ended.clone().drop_guard();
@@ -112,9 +117,11 @@ impl Duties {
             if is_early || running.iter().any(|(other, _)| *other == duty) {
                 continue;
             }
+
             let stages = Stages { stop: self.stopping.child_token(), since, ..Stages::default() };
             running.push((duty.clone(), stages.clone()));
             ready.push(stages.ready.clone());
+
             let host = Arc::clone(host);
             let space = self.sagas.space().clone();
             self.sagas.spawn(async move {
@@ -150,6 +157,7 @@ async fn record_names(host: Arc<Host>, space: Space) {
             );
         }
     }
+
     if let Some(workflows) = Workflows::of(&host) {
         let entries = recorded.entries.iter();
         workflows

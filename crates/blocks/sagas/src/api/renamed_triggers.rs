@@ -110,6 +110,7 @@ pub async fn find_in(
             let Some(pubsub) = components.of::<PubsubComponent>().get(&topic.pubsub) else {
                 continue;
             };
+
             let suffix = trigger_suffix(trigger_name);
             let group_of = |saga_name: &str| {
                 stable_group(app_id, &format!("{}{suffix}", names.first(saga_name)))
@@ -153,6 +154,7 @@ pub async fn find_conflict(
     if let Some(conflict) = find_in_reply_group(space, app, components, &names).await? {
         return Ok(Some(conflict));
     }
+
     let documents = &components.workflows;
     Ok(documents.iter().find_map(|document| {
         let name = document.head.name.clone();

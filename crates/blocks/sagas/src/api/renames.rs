@@ -31,6 +31,7 @@ pub(super) fn pubsub(host: &Host, named: &str, topic: &str) -> Result<String, Fa
     if components.of::<PubsubComponent>().contains_key(named) {
         return Ok(named.to_owned());
     }
+
     let published = sagas(&components).flat_map(Definition::actions).filter_map(|action| {
         match &action.target {
             Target::Publish { topic: to, reply_topic, .. }
@@ -41,6 +42,7 @@ pub(super) fn pubsub(host: &Host, named: &str, topic: &str) -> Result<String, Fa
             _ => None,
         }
     });
+
     let announced = components
         .workflows
         .iter()
@@ -63,6 +65,7 @@ pub(super) fn lock_store(host: &Host, named: &str, key: &str) -> Result<String, 
     {
         return Ok(named.to_owned());
     }
+
     // A key has the form `RUN:OUTER/STEP:lock`.
     let step = key.split(':').nth(1).and_then(|path| path.rsplit('/').next()).unwrap_or_default();
     let locks = sagas(&components)

@@ -34,6 +34,7 @@ pub(super) async fn start(
         is_unique: true,
         ..Start::default()
     };
+
     let workflows = api::find(host, None)?;
     match api::start_once((host, trace), &workflows, None, start).await {
         Ok(_) => Ok(Started::Now),

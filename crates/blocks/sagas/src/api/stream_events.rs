@@ -38,6 +38,7 @@ impl StreamEvent {
         let first_name = Duties::first_name(host, name);
         let own_id =
             format!("{first_name}-{}", short_hash([usual_id.as_bytes(), self.stream.as_bytes()]));
+
         // This comes first, because a purge may have freed the usual id since.
         if find(host, &own_id).await?.is_some() {
             return Ok(());

@@ -68,6 +68,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
     let Some(mut reloads) = Duties::of(host).map(|duties| duties.versions.subscribe()) else {
         return;
     };
+
     let find = || host.components.load().of::<PubsubComponent>().get(&topic.pubsub).cloned();
     let reader =
         Arc::new(Reader { host: Arc::clone(host), duty: duty.clone(), stop: stages.stop.clone() });
@@ -84,6 +85,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                 let is_current = |document: &outrigger_resources::saga::WorkflowResource| {
                     document.saga.as_ref().is_some_and(|saga| saga.reply_topics().contains(topic))
                 };
+
                 // The broker of an earlier version of a saga may have been removed for good.
                 let is_needed = !matches!(duty, Duty::Replies(_))
                     || host.components.load().workflows.iter().any(is_current);
@@ -98,6 +100,7 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
                         what,
                     );
                     let listed = listed.since(host.world.wall()).cause(why.clone());
+
                     // The earlier entry goes first, since both are about the same trigger.
                     drop(problem.take());
                     problem = Some((why, report(host, listed.next("outrigger saga check"))));
@@ -108,12 +111,14 @@ pub(super) async fn run(host: &Arc<Host>, duty: &Duty, stages: &Stages) {
         };
         problem = None;
         stages.ready.cancel();
+
         let is_same = |new: Arc<PubsubComponent>| {
             new.broker.is(&component.broker)
                 && new.inbound.retry == component.inbound.retry
                 && (&new.consumer_group, &new.scopes)
                     == (&component.consumer_group, &component.scopes)
         };
+
         let changed =
             async { while find().is_some_and(is_same) && reloads.changed().await.is_ok() {} };
         tokio::select! {
@@ -173,6 +178,7 @@ async fn subscribe(
         AnyBroker::Embedded(broker) => Some(broker),
         AnyBroker::External(_) => None,
     };
+
     // Several apps may have the same `consumerID`. One that ends with the runtime would lose the events of each restart.
     let consumer_id = &component.consumer_group;
     let stable_name = stable_group(app_id, purpose);
@@ -183,6 +189,7 @@ async fn subscribe(
     } else {
         format!("{consumer_id}--{stable_name}")
     };
+
     if let (Some(broker), Duty::Trigger { reads_history, .. }) = (embedded, &reader.duty) {
         // A trigger is not new because its `consumerID` is, as `{podName}` is at each deploy. It keeps its group, with the failed events.
         let is_same_trigger = |other: &str| is_group_of(other, &stable_name);
@@ -192,12 +199,14 @@ async fn subscribe(
             broker.register_at_end(topic, &group, wait.since).await?;
         }
     }
+
     component
         .check_dead_letter_topic(dead_letter_topic.as_deref())
         .map_err(|why| NotRead::DeadLetterTopic(why.to_string()))?;
     let mut options = SubscribeOptions::new(topic, group).skipping();
     options.max_in_flight = IN_FLIGHT;
     options.app.clone_from(&component.app);
+
     // Without a dead-letter topic, the policy's limit on retries would lose events whenever the store is down.
     if dead_letter_topic.is_some() {
         options.retry = retry_policy(&component, true);
@@ -281,6 +290,7 @@ impl Reader {
         let Trigger::Topic { when, id, input, dead_letter_topic, .. } = trigger else {
             return Verdict::Ack;
         };
+
         // Without a dead-letter topic the event stays, and is a listed problem.
         let unusable = |why: String| {
             if dead_letter_topic.is_some() { Verdict::drop(why) } else { Verdict::retry(why) }
@@ -288,6 +298,7 @@ impl Reader {
         let text = |name: &str| event[name].clone().into_text();
         let host = &self.host;
         let scope = Json::from(json!({})).with("event", event.clone());
+
         // The deletion of a stream starts an instance only if `when` asks for it.
         match when
             .as_ref()
@@ -297,6 +308,7 @@ impl Reader {
             Ok(false) => return Verdict::Ack,
             Err(why) => return unusable(why.to_string()),
         }
+
         // With an `id` of its own, the trigger decides which events are the same.
         let identity = EventIdentity::of(&event);
         let of_stream = if id.is_none() {
@@ -318,12 +330,14 @@ impl Reader {
             Ok(both) => both,
             Err(why) => return unusable(why.to_string()),
         };
+
         let trace = Trace::from_event(
             &*host.world,
             Some(&text(names::TRACEPARENT)),
             None,
             host.settings.sampling_rate.get(),
         );
+
         let tags = tags_of(&event);
         let started = match of_stream {
             Some(event) => Box::pin(event.start(host, &trace, (name, id), &input, tags)).await,

@@ -39,6 +39,7 @@ impl Graph {
             text.chars().map(escape).collect::<String>()
         };
         self.nodes += 1;
+
         let own = self.nodes;
         let label = texts.iter().map(escaped).collect::<Vec<_>>().join("<br>");
         self.lines.push(format!("n{own}{open}\"{label}\"{close}"));
@@ -57,6 +58,7 @@ impl Graph {
             from = vec![self.node(("{", "}"), &[&when.to_string()], &from)];
             ends.clone_from(&from);
         }
+
         let what = match &step.kind {
             StepKind::Act(action) => describe(action),
             StepKind::Signal { name, .. } => format!("await the signal {name}"),
@@ -68,6 +70,7 @@ impl Graph {
             }
             StepKind::Sequence(steps) => return [ends, self.sequence(steps, from)].concat(),
         };
+
         let (shape, note) =
             if step.is_pivot { (("{{", "}}"), " (pivot)") } else { (("[", "]"), "") };
         let own = self.node(shape, &[&format!("{}{note}", step.name), &what], &from);

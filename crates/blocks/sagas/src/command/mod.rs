@@ -95,6 +95,7 @@ impl Commands for Command {
                 return command.run(&context).await.map(|()| ExitCode::SUCCESS);
             }
         };
+
         match &command {
             SagaCommand::Check { paths } => {
                 let names: Vec<_> =
@@ -159,6 +160,7 @@ impl Instance {
                 "compensates, unless it passes its pivot first:",
             ),
         };
+
         let message = format!("{id} {verb} {}", given.step);
         output::done(args.output.format(), message.trim_end_matches([' ', ':']), "step", &given);
         Ok(ExitCode::SUCCESS)
@@ -199,6 +201,7 @@ fn documents(paths: &[PathBuf]) -> Result<Vec<WorkflowResource>, Failure> {
     let group = AppGroup { resources: &resources, components, ..AppGroup::default() };
     issues.extend(System { groups: vec![group], ..System::default() }.findings());
     issues.iter().for_each(|issue| output::note(&render(issue, &source(&issue.origin))));
+
     let errors = issues.iter().filter(|issue| issue.severity == Severity::Error).count();
     let found = resources.into_iter().filter_map(|resource| {
         if let Body::Workflow(resource) = resource.body { Some(*resource) } else { None }

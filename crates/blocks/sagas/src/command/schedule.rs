@@ -134,6 +134,7 @@ impl ScheduleCommand {
                         .send(&schedule.what())
                         .await?
                 };
+
                 output::done(
                     schedule.format(),
                     &shown.controls.backfill_summary(&schedule.name),
@@ -174,6 +175,7 @@ fn row(schedule: &ShownSchedule) -> Value {
     {
         notes.push(format!("backfill {} of {}", backfill.run + backfill.existing, backfill.times));
     }
+
     // One that needs an operator says more than the oldest.
     let is_held = |instance: &&ScheduledInstance| {
         matches!(instance.runtime_status.as_deref(), Some("STALLED" | "SUSPENDED"))
@@ -186,11 +188,13 @@ fn row(schedule: &ShownSchedule) -> Value {
             instance.runtime_status.as_deref().unwrap_or_default()
         ));
     }
+
     if let Some(skipped) = controls.skipped.first()
         && last.is_none_or(|last| last.time < skipped.until)
     {
         notes.push(format!("skipped since {} ({})", skipped.since, skipped.reason));
     }
+
     let paused = controls.paused_since.as_ref().map(|_| "paused");
     json!({
         "name": schedule.name,

@@ -68,6 +68,7 @@ impl Ledger {
         {
             self.waiting_ms.insert(0, launch.time_ms);
         }
+
         if matches!(order, Order::CancelBackfill | Order::Restore)
             && let Some(launch) = self.starting.take_if(|launch| launch.is_backfill)
         {
@@ -95,6 +96,7 @@ impl Ledger {
             if !self.knows(next) {
                 self.waiting_ms.push(next.0);
             }
+
             let following = catch_up.following(schedule, next, now);
             if let Some(missed) =
                 schedule.following(next, next).filter(|missed| Some(*missed) != following)
@@ -120,6 +122,7 @@ impl Ledger {
         self.controls
             .requested_ms
             .take_if(|requested_ms| last_ms.is_some_and(|last| is_same(last, *requested_ms)));
+
         let Some(launch) = self.candidate() else { return Step::Wait(Vec::new()) };
         let mut obstacles: Vec<Wall> = self.backfilling_ms.iter().copied().map(Wall).collect();
         let running = if is_running { last_ms.map(Wall) } else { None };
@@ -141,6 +144,7 @@ impl Ledger {
         if !may_start {
             return Step::Wait(obstacles);
         }
+
         if launch.is_backfill
             && let Some(backfill) = &mut self.controls.backfill
         {

@@ -53,6 +53,7 @@ impl Model {
         let runs =
             |time_ms: &u64| self.instances.iter().any(|it| at(it[0]).0 == *time_ms && it[2] > now);
         self.ledger.backfilling_ms.retain(runs);
+
         let is_running = self.ledger.last_ms.iter().any(runs);
         self.next = self.ledger.admit(rules, self.next, at(now)).unwrap();
         match self.ledger.decide(rules, is_running) {

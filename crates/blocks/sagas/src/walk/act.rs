@@ -96,6 +96,7 @@ impl Tally {
                 (outage_us / 50).clamp(OUTAGE_BACKOFF_MAX_EARLY_US, OUTAGE_BACKOFF_MAX_LATE_US);
             return (outage_us / share).clamp(OUTAGE_BACKOFF_MIN_US, max_us);
         }
+
         let first = retry.initial_interval.unwrap_or(INITIAL_INTERVAL);
         let longest = retry.max_interval.unwrap_or(MAX_INTERVAL.max(first));
         let backoff_us = in_micros(LoopBackoff::new(first, longest).after(self.failures));

@@ -43,6 +43,7 @@ impl Walk<'_> {
                 let cancelled = if is_abandoned { self.cancelled() } else { None };
                 return (cancelled.unwrap_or(Progress::Waiting), tally);
             };
+
             let failure = match end.result {
                 Ok(output) => {
                     tally.may_have_effect = true;
@@ -70,6 +71,7 @@ impl Walk<'_> {
                     at_us: end.at_us,
                     failure,
                 };
+
                 let progress = if act.is_required(&tally) {
                     self.insist(act, &last, &mut tally)
                 } else {
@@ -77,6 +79,7 @@ impl Walk<'_> {
                 };
                 return (progress, tally);
             }
+
             if facts.verdict(act.name, index + 1).is_some() {
                 tally.failures = 0;
             }
@@ -98,12 +101,14 @@ impl Walk<'_> {
         {
             return failed;
         }
+
         let task = |work| {
             let until_ms = (act.mode == Mode::Abortable).then_some(due_us.div_ceil(1_000));
             let compensates = act.compensates.map(str::to_owned);
             let task = Task { work, timeout_ms: timeout_us.div_ceil(1_000), until_ms, compensates };
             serde_json::to_string(&task).unwrap_or_default()
         };
+
         let work =
             work(&self.scopes[act.scope]).unwrap_or_else(|why| Work::Invalid(why.to_string()));
         let mut text = task(work);
@@ -134,6 +139,7 @@ impl Walk<'_> {
             return Some(End { position, at_us, result });
         };
         let name = reply_name(&attempt.key);
+
         // A reply counts after its timeout too, until the saga has gone on without it.
         let horizon = facts.skipped_at(act.name).map_or(self.horizon, |at| at.min(self.horizon));
         for reply in
@@ -152,6 +158,7 @@ impl Walk<'_> {
             let at_us = at_us.max(reply.at_us);
             return Some(End { position, at_us, result });
         }
+
         let mut timer = format!("{name} ({})", index + 1);
         let due_us = if act.mode == Mode::Abortable { due_us } else { at_us + timeout_us };
         let mut at_us = self.await_event(&timer, &name, due_us);

@@ -85,6 +85,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         begun: Vec::new(),
         status: Status::default(),
     };
+
     let deadline_us = saga
         .deadline
         .map(|deadline| walk.timer("deadline", facts.now_us + in_micros(deadline), None));
@@ -93,6 +94,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         _ => NEVER_US,
     };
     walk.horizon = facts.first_undo.unwrap_or(usize::MAX);
+
     let progress = walk.saga(saga, parsed(facts.input.as_ref()), ("", limit_us));
     walk.horizon = usize::MAX;
     let progress = match progress {
@@ -100,6 +102,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         other => other,
     };
     let is_compensating = walk.failure.is_some();
+
     if let Some(setback) = walk.failure.take() {
         walk.wanted.clear();
         if !walk.is_busy {
@@ -109,6 +112,7 @@ pub(crate) fn decide(saga: &Definition, facts: &Facts) -> Decision {
         let result = Some(output.to_string()).filter(|result| result.len() <= PAYLOAD_BYTES_MAX);
         walk.end(OrchestrationStatus::Completed, result, None);
     }
+
     let Walk { wanted: actions, mut status, is_past_pivot, is_pivot_open, .. } = walk;
     if let Some(due_us) = deadline_us.filter(|due_us| *due_us <= facts.now_us) {
         status.is_overdue = !(is_compensating && saga.compensates_at_deadline);
@@ -133,6 +137,7 @@ impl<'a> Walk<'a> {
             };
             steps.iter().flat_map(of_step).collect()
         }
+
         let variables =
             Json::from(json!({ "saga": { "id": self.facts.id, "name": self.facts.name } }));
         let steps = Json::Object(names(&saga.steps).into_iter().collect());
@@ -162,6 +167,7 @@ impl<'a> Walk<'a> {
             Ok(false) => return Progress::Done(Json::NULL),
             Err(why) => return self.invalid(&format!("{name}:when"), place, &why),
         }
+
         if let Some(locks) = &step.locks {
             let name = format!("{name}:lock");
             let timeout = locks.wait.or(Some(LOCK_WAIT));
@@ -171,6 +177,7 @@ impl<'a> Walk<'a> {
                 return locking;
             }
         }
+
         let before = self.begun.len();
         let mut may_have_effect = false;
         let progress = match &step.kind {
@@ -183,6 +190,7 @@ impl<'a> Walk<'a> {
                 if step.is_pivot && !self.is_past_pivot {
                     act.mode = Mode::Pivot;
                 }
+
                 let (progress, tally) = self.act(&act, &|scope| Work::of(action, scope));
                 may_have_effect = tally.may_have_effect;
                 self.is_pivot_open |= act.mode == Mode::Pivot
@@ -195,6 +203,7 @@ impl<'a> Walk<'a> {
             }
             _ => self.inner(step, name, place),
         };
+
         if let Progress::Done(output) = &progress {
             self.is_past_pivot |= step.is_pivot;
             may_have_effect = true;
@@ -205,6 +214,7 @@ impl<'a> Walk<'a> {
                 variable.clone_from(output);
             }
         }
+
         if may_have_effect && let Some(compensation) = &step.compensation {
             // It stands for the compensations of the steps inside.
             self.begun.truncate(before);
@@ -236,6 +246,7 @@ impl<'a> Walk<'a> {
             );
             place.limit_us = place.limit_us.min(due_us);
         }
+
         let scope = &self.scopes[place.scope];
         match &step.kind {
             StepKind::Sleep(time) => self.sleep(name, time, place),
@@ -307,6 +318,7 @@ impl<'a> Walk<'a> {
             if is_late && let Some(cancelled) = self.cancelled() {
                 return cancelled;
             }
+
             match judged(fails_if, || self.scopes[place.scope].clone(), parsed(event.data.as_ref()))
             {
                 Ok(output) => return self.done(name, event.position, output),
@@ -317,6 +329,7 @@ impl<'a> Walk<'a> {
                 }
             }
         }
+
         let limit_us = if self.is_past_pivot { NEVER_US } else { place.limit_us };
         let due_us = step
             .timeout
@@ -328,6 +341,7 @@ impl<'a> Walk<'a> {
                 fired.map(|at| self.fail(at, format!("the step {name} has timed out: {}", late())));
             return timed_out.or_else(|| self.cancelled()).unwrap_or(Progress::Waiting);
         }
+
         if let Some((why, at_us)) = failure.or_else(|| fired.map(|_| (late(), due_us))) {
             if let Some(at) = facts.skipped_at(name) {
                 return self.done(name, at, facts.given_output(at));
@@ -375,6 +389,7 @@ impl<'a> Walk<'a> {
                 if tally.is_skipped { "is left to the operator" } else { "is compensated" }
             );
         }
+
         let error_type = "Compensated".to_owned();
         let failure = pb::TaskFailureDetails {
             error_type,

@@ -96,6 +96,7 @@ impl Walk<'_> {
         let skip = facts
             .commands(act.name)
             .find(|command| command.word == "skip" && command.position > seen_from);
+
         // A retry that has been followed by an attempt is no longer ahead of a skip.
         let is_spent = |command: &OperatorCommand<'_>| {
             command.word == "retry" && command.position < last.attempt.position
@@ -176,6 +177,7 @@ impl Walk<'_> {
                     identity::ATTEMPT_FOR_OLD
                 };
                 headers.insert(identity::ATTEMPT.to_owned(), number.to_string());
+
                 let first = tries.iter().find(|tried| tried.key == last.attempt.key);
                 if key == NextKey::New {
                     headers.remove(identity::FIRST_SENT);
@@ -188,6 +190,7 @@ impl Walk<'_> {
             }
             text = serde_json::to_string(&task).unwrap_or(text);
         }
+
         let key = match key {
             NextKey::Same => last.attempt.key.clone(),
             NextKey::New => format!("{}:{}:{}", facts.run, act.name, last.count + 1),

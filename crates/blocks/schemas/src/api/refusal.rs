@@ -55,6 +55,7 @@ pub fn answer<T>(outcome: Result<T, SchemaError>) -> Result<OrRefusal<T>, Fault>
         }
         Err(error) => error,
     };
+
     let (status, code) = match &error {
         SchemaError::Incompatible { .. } => (StatusCode::CONFLICT, 409),
         SchemaError::NoSubject(_) => (StatusCode::NOT_FOUND, NO_SUBJECT),

@@ -58,6 +58,7 @@ fn read(asked: SchemaBody<'_>) -> Result<NewSchema, InvalidRequest> {
             return Err(InvalidRequest::NoSchema);
         }
     };
+
     let kind = asked.kind.as_deref().map_or(Ok(Kind::Avro), Kind::named)?;
     let reference = |one: &Value| {
         let text = |name: &str| Some(one[name].as_str()?.to_owned());
@@ -67,6 +68,7 @@ fn read(asked: SchemaBody<'_>) -> Result<NewSchema, InvalidRequest> {
         };
         Some(Reference { name: text("name")?, subject: text("subject")?, version })
     };
+
     let references = match &asked.references {
         Some(list) => list.as_array().and_then(|list| list.iter().map(reference).collect()),
         None => Some(Vec::new()),

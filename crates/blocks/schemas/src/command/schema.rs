@@ -156,6 +156,7 @@ async fn check(file: &FileArgs, client: &Client, format: OutputFormat) -> Result
             return Err(verdict.messages.into_iter().fold(failure, Failure::why));
         }
     }
+
     let versions = ListSchemaVersions::call(client, [&subject]).response().await?;
     let message = if is_unknown_subject(&versions) {
         format!("it is valid, and would be the first version of {subject}")
@@ -251,6 +252,7 @@ impl FileArgs {
             let subject = subject.to_owned();
             references.push(SchemaReference { name, subject, version });
         }
+
         Ok(SchemaBody {
             text: Some(text.into()),
             kind: Some(kind.name().to_owned()),

@@ -37,6 +37,7 @@ impl Json {
             // out, a schema has those that it refers to as definitions of its own, which may differ.
             values = values.and_then(|values| canonicalize(&values.to_json_schema()));
         }
+
         Ok(Self {
             validator: validator.map_err(|error| InvalidSchema::Library(error.to_string()))?,
             values: values.map_err(|error| Incompatibility::Library(error.to_string())),
@@ -107,6 +108,7 @@ fn name_same_members(one: &mut Value, other: &mut Value) {
                 schema["properties"][&name] = rest;
             }
         }
+
         let members =
             [&mut *one, &mut *other].map(|schema| schema.get_mut("properties")?.get_mut(&name));
         if let [Some(one), Some(other)] = members {
@@ -146,6 +148,7 @@ impl Retrieve for ReferencedSchemas {
             (name.trim_start_matches("./").trim_start_matches("../"), schema)
         });
         let found: Vec<_> = all.filter(|(name, _)| is_named(name)).collect();
+
         // `a.json` is also the end of `b/a.json`.
         let best = found.iter().max_by_key(|(name, _)| name.len());
         if best.is_some_and(|best| found.iter().any(|one| one.0 == best.0 && one.1 != best.1)) {

@@ -116,6 +116,7 @@ impl Kind {
             "anyOf",
             "oneOf",
         ];
+
         let Ok(schema) = json_of(text) else {
             let declares = |line: &str| {
                 ["syntax", "message ", "enum "].iter().any(|word| line.trim().starts_with(word))

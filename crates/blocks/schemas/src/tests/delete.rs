@@ -23,6 +23,7 @@ async fn a_version_is_deleted_softly_and_then_permanently() {
     assert_eq!(registry.erase("s", Some("2")).await, Err(SchemaError::NoVersion));
     assert_eq!(registry.version_even_deleted("s", "2").await, Err(SchemaError::NoVersion));
     assert_eq!(registry.schema(own).await, Err(SchemaError::NoSchema));
+
     let snapshot = registry.space.snapshot(Level::Linearizable).await.unwrap();
     let row = snapshot.get(&SCHEMAS.key(&(own,))).await.unwrap().unwrap();
     assert_eq!(SCHEMAS.decode(row.bytes).unwrap().text, "");

@@ -36,6 +36,7 @@ async fn a_moved_reference_has_the_verdict_of_the_same_change_inline() {
         (json!({"type": "string"}), json!({"type": "string", "title": "t"}), [true, true]),
         (closed(json!({"a": {}})), closed(json!({"a": {}, "b": {}})), [true, false]),
     ];
+
     let member = |schema: &Value| json!({"type": "object", "properties": {"m": schema}});
     let to = |target: &str| member(&json!({"$ref": target}));
     let headers = [
@@ -44,6 +45,7 @@ async fn a_moved_reference_has_the_verdict_of_the_same_change_inline() {
         ("", Some("https://example.com/"), None),
         ("", Some("https://example.com/"), Some("http://json-schema.org/draft-07/schema#")),
     ];
+
     // The first change is tried with every header, the others with one each.
     for (index, (old, new, expected)) in changes.into_iter().enumerate() {
         let inline = [&old, &new].map(|leaf| referring(&member(&member(leaf)), &[]));
@@ -60,6 +62,7 @@ async fn a_moved_reference_has_the_verdict_of_the_same_change_inline() {
                 }
                 text
             };
+
             let [leaf, middle, parts] =
                 ["leaf", "middle", "parts"].map(|name| format!("{prefix}{name}.json"));
             let registry = registry();
@@ -75,6 +78,7 @@ async fn a_moved_reference_has_the_verdict_of_the_same_change_inline() {
                     registry.register(name, &new).await.unwrap();
                 }
             }
+
             for (name, fragment) in [(&leaf, ""), (&middle, ""), (&parts, "#/definitions/outer")] {
                 let text = document("order.json", to(&format!("{name}{fragment}")));
                 let moved = [1, 2].map(|version| referring(&text, &[(name, version)]));

@@ -54,6 +54,7 @@ async fn a_schema_has_one_id_and_a_version_in_each_subject() {
     assert_eq!(registry.register("a", &spaced).await, Ok(first));
     assert_eq!(registry.register("b", &avro("")).await, Ok(first));
     assert_eq!(registry.versions("a").await, Ok(vec![1]));
+
     let more = avro(r#", {"name": "note", "type": "string", "default": ""}"#);
     let second = registry.register("a", &more).await.unwrap();
     assert_ne!(first, second);
@@ -83,6 +84,7 @@ async fn versions_differ_as_the_subject_allows() {
         (protobuf("message Line {}"), protobuf(""), (false, true)),
         (avro(""), json(""), (false, false)),
     ];
+
     let levels = [Compatibility::Backward, Compatibility::Forward, Compatibility::Full];
     for (old, new, (backward, forward)) in cases {
         for (level, allowed) in levels.into_iter().zip([backward, forward, backward && forward]) {
@@ -171,6 +173,7 @@ async fn payloads_are_checked_against_the_newest_version() {
         assert_eq!(check(&checker, "others", br#"{"id": "x"}"#).await, Ok(()));
         let bad = check(&checker, "orders", br#"{"id": "x"}"#).await;
         assert!(matches!(bad, Err(Mismatch::Payload { version: 1, .. })), "{kind:?} {bad:?}");
+
         // As the serializers of Confluent's clients write it.
         let framed = |id: u32| [&[0], &id.to_be_bytes()[..], b"data"].concat();
         assert_eq!(check(&checker, "orders", &framed(id)).await, Ok(()));
@@ -219,6 +222,7 @@ async fn a_topic_may_upcast_unless_it_is_known_not_to() {
     registry.set_level("", Some(Compatibility::None)).await.unwrap();
     registry.register("t-value", &json("")).await.unwrap();
     assert_eq!(settled().await, (true, false));
+
     let step = NewSchema { upcast: Some("{'n': 1}".to_owned()), ..json(r#", "n": {}"#) };
     registry.register("t-value", &step).await.unwrap();
     assert_eq!(settled().await, (true, true));
@@ -229,6 +233,7 @@ async fn payloads_are_upcast_along_the_versions() {
     let registry = registry();
     let checker = Checker::new(registry.clone());
     registry.set_level("", Some(Compatibility::None)).await.unwrap();
+
     let register = async |member: &str, upcast: Option<&str>| {
         let new = schema(Kind::Json, &format!(r#"{{"required": ["{member}"]}}"#));
         registry.register("t-value", &NewSchema { upcast: upcast.map(str::to_owned), ..new }).await
@@ -242,6 +247,7 @@ async fn payloads_are_upcast_along_the_versions() {
     register("a", None).await.unwrap();
     assert!(matches!(register("b", Some("{'b': ")).await, Err(SchemaError::Invalid(_))));
     register("b", Some("{'b': data.a * 100, 'a': null}")).await.unwrap();
+
     // Version 3 is withdrawn before 4 is registered, and version 2 after it.
     register("wrong", Some("{'b': 0}")).await.unwrap();
     registry.delete("t-value", Some("3")).await.unwrap();
@@ -259,6 +265,7 @@ async fn payloads_are_upcast_along_the_versions() {
     for from in [3, 4, 5] {
         assert_eq!(upcast(old, from).await, Ok(None));
     }
+
     let subject = checker.subject("t").await.unwrap().unwrap();
     assert_eq!(subject.check(old.as_bytes(), Some("1")), Ok(Some(1)));
     for declared in [None, Some("2"), Some("3"), Some("x")] {

@@ -57,6 +57,7 @@ async fn a_file_and_its_descriptor_are_one_version() {
         format!("\u{feff}{PROTO3}"),
         PROTO3.replace('\n', "\r"),
     ];
+
     let forms = forms.map(|text| schema(Kind::Protobuf, &text));
     for first in &forms {
         let registry = registry();
@@ -83,6 +84,7 @@ async fn common_types_need_no_reference() {
         format!("syntax = 'proto3'; {imports} message Order {{ google.type.Money sum = 1; }}");
     let registry = registry();
     registry.register("t-value", &schema(Kind::Protobuf, &text)).await.unwrap();
+
     let checker = Checker::new(registry);
     assert_eq!(
         check(&checker, "t", br#"{"sum": {"currencyCode": "EUR", "units": 3}}"#).await,
@@ -114,6 +116,7 @@ fn fields_that_could_be_set_together_cannot_join_one_oneof() {
     };
     let reads = |old| parsed("oneof k { A B }").reads(&parsed(old)).is_ok();
     assert_eq!(["A", "oneof k { A }", "oneof renamed { A B }"].map(reads), [true; 3]);
+
     let together = [
         "A B",
         "A oneof k { B }",
@@ -156,6 +159,7 @@ fn a_damaged_descriptor_causes_no_panic() {
         one[index] ^= change;
         damaged.push(one);
     }
+
     let public = FileDescriptorProto { public_dependency: vec![3], ..Default::default() };
     damaged.push([bytes, public.encode_to_vec()].concat());
     for bytes in damaged {
@@ -219,10 +223,12 @@ fn proto2_has_required_fields_closed_enums_and_extensions() {
         );
         Parsed::parse(Kind::Protobuf, &text, &[]).unwrap()
     };
+
     assert_eq!(
         file("int32").check(&json!({ "id": 0, "m": { "a": { "id": 1 } }, "e": [0] })),
         Ok(())
     );
+
     for event in [json!({}), json!({ "id": 1, "m": { "a": {} } }), json!({ "id": 1, "e": [7] })] {
         assert!(file("int32").check(&event).is_err(), "{event}");
     }

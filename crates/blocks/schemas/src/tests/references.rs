@@ -38,6 +38,7 @@ async fn a_version_stays_while_another_refers_to_it() {
         assert_eq!(registry.delete("order", version).await, Err(refusal));
     }
     assert_eq!(registry.delete("order", Some("2")).await, Ok(vec![2]));
+
     registry.delete("t-value", None).await.unwrap();
     assert_eq!(registry.delete("order", None).await, Ok(vec![1]));
     assert!(matches!(registry.register("t-value", &orders()).await, Err(SchemaError::Invalid(_))));

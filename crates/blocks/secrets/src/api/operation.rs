@@ -54,6 +54,7 @@ pub(super) async fn get(
         let message = format!("access denied by policy to get {name:?} from {store:?}");
         return Err(Fault::new(&codes::SECRET_DENIED, message));
     }
+
     let labels = (metrics::OPERATIONS, &component.name);
     let getting = component.store.get(name, metadata);
     let result = host.metrics.counted(&*host.world, labels, "get", getting).await;
@@ -97,6 +98,7 @@ mod tests {
             allowed: Vec::new(),
             denied: vec!["team/db".to_owned()],
         };
+
         let configuration =
             Configuration { secret_scopes: Some(vec![scope]), ..Configuration::default() };
         for name in ["team/db", "/team/db", "team//db", "team/db/"] {

@@ -35,6 +35,7 @@ fn has_malformed_weight(item: &str) -> bool {
     if name_and_weight(item).0 != item {
         return false;
     }
+
     let is_number = |text: &str| {
         let digits = text.trim_start_matches('-').trim_matches(['x', 'X']);
         digits.contains(|character: char| character.is_ascii_digit())
@@ -53,6 +54,7 @@ fn pins(text: &str, shards: &[&str]) -> Option<Vec<(String, String)>> {
         let (pattern, shard) = item.rsplit_once('=')?;
         let pattern = pattern.trim();
         let shard = shard.trim();
+
         // A key may contain `=`, but `eu=a; us=b` is two pins without their comma.
         let lacks_comma = pattern.split('=').skip(1).any(|rest| {
             rest.trim_start().split_once([' ', ';']).is_some_and(|(word, _)| shards.contains(&word))
@@ -82,6 +84,7 @@ fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>, Issue> {
         );
         return Err(settings.unusable("shards", &why));
     }
+
     let names: Vec<&str> = items(shards).map(|item| name_and_weight(item).0).collect();
     pins(settings.text("pins").unwrap_or_default(), &names).ok_or_else(|| {
         settings.malformed(
@@ -126,6 +129,7 @@ impl StoreType for ShardedType {
             if !sharded.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
                 return Ok(());
             }
+
             let why = format!(
                 "actors would use only its shard {shard}, and their state is in others too"
             );
@@ -156,12 +160,14 @@ impl StoreType for ShardedType {
             }
             stores.push((shard.to_owned(), weight, store));
         }
+
         if stores.iter().all(|(_, weight, _)| *weight == 0) {
             return Err(settings
                 .malformed("shards", "a list in which one shard has a weight above 0")
                 .into());
         }
         check_equally_durable(assembly, settings, &stores)?;
+
         let strategy =
             match settings.text("strategy").map(|text| text.trim().to_ascii_lowercase()).as_deref()
             {
@@ -178,11 +184,13 @@ impl StoreType for ShardedType {
                 .filter(|component| component.name == *shard)
                 .for_each(|component| component.capabilities = vec!["SHARD".to_owned()]);
         }
+
         let former = format!("{EMBEDDED}{name}");
         let former = match open_shard(assembly, settings, &former) {
             Ok(AnyStore::Embedded(store)) if stores[0].0 != former => Some((former, store)),
             _ => None,
         };
+
         // A move takes only the keys under the prefix. Those that actors have in any of the stores must be among them.
         let is_for_actors = actor_store::is_chosen(assembly.declared, name)
             && stores.iter().all(|(.., store)| {
@@ -260,12 +268,14 @@ fn open_shard(
             .map_err(|failure| unusable(&format!("cannot be opened: {}", failure.what())))?;
         return Ok(Store::new(space, region).into());
     }
+
     let Some(component) = assembly.built.of::<StateComponent>().get(name) else {
         let left_out = assembly.built.why_left_out(name);
         return Err(unusable(&format!(
             "is no state store of the app, or is a shard of another{left_out}"
         )));
     };
+
     let StateComponent { store, encryption, prefix, ttl_default_seconds, outbox, .. } =
         &**component;
     let has_keys = encryption.primary.is_some() || encryption.secondary.is_some();
@@ -278,6 +288,7 @@ fn open_shard(
             "has a keyPrefix, a lifetime, encryption keys or an outbox: move these settings to the sharded store",
         ));
     }
+
     store
         .guarded()
         .map(|_| store.clone())

@@ -103,6 +103,7 @@ impl Sharded {
                 break (map, states);
             }
         };
+
         let is_hashed = map.layout.strategy == Strategy::Hash;
         let mut shards = Vec::new();
         for (shard, state) in map.shards.iter().zip(states) {
@@ -122,6 +123,7 @@ impl Sharded {
                 warning,
             });
         }
+
         for (name, weight, _) in
             self.settings.stores.iter().filter(|(name, ..)| map.shard(name).is_none())
         {
@@ -133,6 +135,7 @@ impl Sharded {
                 warning: None,
             });
         }
+
         let moving = self.moving(&map).await;
         let place =
             |place: &Place| ShardPlace { keys: place.keys.clone(), shard: place.shard.clone() };
@@ -141,6 +144,7 @@ impl Sharded {
             let runs = map.layout.ranges.chunk_by(|range, next| range.shard == next.shard);
             ranges.extend(runs.map(|run| place(&run[0])));
         }
+
         let stored = key.map(|key| format!("{}{key}", self.prefix.0));
         let actor = key.filter(|key| map.places_actors && is_actor(key));
         let shard_key = stored.as_deref().and_then(|key| self.prefix.shard_key(key)).or(actor);
@@ -168,6 +172,7 @@ impl Sharded {
             .ok()
             .flatten()
             .unwrap_or_default();
+
         Some(ShardMove {
             step: step.to_owned(),
             shard: progress.shard,

@@ -95,6 +95,7 @@ async fn change(
             .encrypt(&mut changes)
             .map_err(|why| malformed(&why.to_string()))?;
     }
+
     let edits = changes.map(|change| session.edit(Row::new(kind, &key, &member), change));
     Box::pin(session.write(&edits, x.deadline)).await.map_err(unwritten)?;
     Ok(in_context(&session, Empty))
@@ -164,6 +165,7 @@ async fn get_map(
         })?;
         Ok((row.member, Value::or_text(&item.data)))
     };
+
     Ok(in_context(
         &session,
         Json(MapPage { fields: rows.into_iter().map(field).collect::<Result<_, Fault>>()?, next }),

@@ -56,11 +56,13 @@ impl StoreType for ReplicatedType {
                 return Err(settings.malformed("conflicts", "last-write-wins or siblings").into());
             }
         };
+
         let writer =
             settings.text("writer").map(str::trim).filter(|name| !name.eq_ignore_ascii_case("any"));
         if writer.is_some_and(|name| !is_name(name)) {
             return Err(settings.malformed("writer", "any, or the name of a site").into());
         }
+
         let keep_log = settings
             .text("keepLog")
             .map_or(Ok(KEEP_LOG), spellings::duration)
@@ -75,6 +77,7 @@ impl StoreType for ReplicatedType {
                 .map(|(broker, topic)| (broker.to_owned(), topic.to_owned()))
                 .ok_or_else(|| settings.malformed("conflictTopic", "BROKER/TOPIC"))
         });
+
         let site_settings = SiteSettings {
             store: name.to_owned(),
             site: site.to_owned(),
@@ -86,10 +89,12 @@ impl StoreType for ReplicatedType {
             })?,
             encryption: encryption.clone(),
         };
+
         let site = Site::new(assembly.runtime.space(Backend::Engine)?, site_settings);
         if let Some(is_set) = settings.switch("encryptedOnly")? {
             site.is_encrypted_only.get_or_init(|| is_set);
         }
+
         let component = ReplicatedComponent::new(
             Arc::clone(&site),
             network,
@@ -110,6 +115,7 @@ fn peers(
     let mut peers = listed_peers(settings.text("peers").unwrap_or_default()).ok_or_else(|| {
         settings.malformed("peers", "commas between the sites, and one address for each")
     })?;
+
     // All sites may have one list, with themselves in it.
     peers.remove(site);
     let is_address = |at: &str| {
@@ -122,6 +128,7 @@ fn peers(
     {
         return Err(settings.malformed("peers", "up to seven of NAME=HOST:PORT or NAME"));
     }
+
     let addresses =
         peers.iter().filter_map(|(name, at)| Some(((*name).to_owned(), (*at)?.to_owned())));
     let network = network(settings, addresses.collect(), tls)?;

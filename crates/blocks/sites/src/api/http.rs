@@ -137,6 +137,7 @@ async fn conflicts(
             .key(&site.and(stamp.ok_or_else(|| malformed("after is the next of a page"))?));
         range = KeyRange::new(range.start, end);
     }
+
     let mut conflicts = Vec::new();
     let mut next = None;
     for (at, conflict) in
@@ -150,6 +151,7 @@ async fn conflicts(
             break;
         }
     }
+
     if let Some(at) = next {
         let earlier = KeyRange::new(range.start, CONFLICTS.key(&site.and(at)));
         if site.conflicts(&earlier, 1, Direction::Backward).await.map_err(fault)?.is_empty() {

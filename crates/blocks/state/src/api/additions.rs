@@ -120,6 +120,7 @@ impl StateStore<'_> {
         let turn =
             within(world, deadline, turns[xxh3_64(key.as_bytes()) as usize % TURNS].lock()).await;
         let _turn = self.written(ADD, Ok(turn.map_err(|_| ApplyError::TooLate)))?;
+
         loop {
             let reading = |_| Tally::read((store, name), encryption, &key);
             let tally =
@@ -130,6 +131,7 @@ impl StateStore<'_> {
             let mut changes =
                 tally.gather(tally.value.unwrap_or(0).wrapping_add(delta), lifetime, now);
             changes.extend(marker.clone());
+
             let emptied_row = if tally.in_row == 0 {
                 None
             } else {
@@ -156,6 +158,7 @@ impl StateStore<'_> {
         let StateComponent { name, store, encryption, .. } = &*self.component;
         let host = self.host();
         self.encrypt(ADD, marker.as_mut_slice())?;
+
         let marker = marker.as_ref();
         let shard = self.shard_policy([&*key]);
         let counter = &Striped {
@@ -164,12 +167,14 @@ impl StateStore<'_> {
             encryption: encryption.clone(),
             key,
         };
+
         let attempts = &OpenAttempts::default();
         let adding = |deadline| async move {
             if let Some(mark) = &self.mark {
                 mark.before_write(deadline).await?;
             }
             attempts.begin();
+
             let result = match marker {
                 Some(_) => counter.add(delta, marker, deadline).await,
                 None => {
@@ -182,9 +187,11 @@ impl StateStore<'_> {
             attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
             result
         };
+
         let result: Result<Result<(), ApplyError>, _> =
             self.run(ADD.name, shard, deadline, apply_class, adding).await;
         self.written(ADD, result).map_err(|fault| attempts.overall(fault))?;
+
         // Another request may have made the commit. Any revision from then on shows the addition.
         if let Some(space) = self.space()
             && let Ok(snapshot) = space.snapshot(Level::Linearizable).await

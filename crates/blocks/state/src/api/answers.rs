@@ -94,6 +94,7 @@ impl Answer for StoredValue {
                 set_header(&mut reply, name, value);
             }
         }
+
         if item.stamp != HybridStamp::default() {
             let stamp = item.stamp.to_bits().to_string();
             set_header(&mut reply, HeaderName::from_static(names::STAMP), &stamp);

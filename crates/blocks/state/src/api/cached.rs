@@ -145,6 +145,7 @@ pub(crate) async fn backlogs(
         if !is_meant(&row.key.0) {
             continue;
         }
+
         let (writes, flushed) = backlog(&*snapshot, &row.key).await?;
         let first = first_to_flush(&*snapshot, &row.key, 1).await?.pop();
         let trouble = match first.map(|first| Wall(first.at_ms)) {
@@ -159,6 +160,7 @@ pub(crate) async fn backlogs(
                 )
             }),
         };
+
         let trouble = trouble.filter(|(since, _, limit)| now.since(*since) >= *limit);
         all.push(Backlog {
             owner: row.key,

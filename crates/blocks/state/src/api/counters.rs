@@ -104,6 +104,7 @@ async fn add(
     if store.space().is_none() {
         refuse_fences(x, store.name())?;
     }
+
     let fences = store.fences_of(x)?;
     let metadata = x.metadata();
     let lifetime =
@@ -138,6 +139,7 @@ async fn get(
     let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
     let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), false);
+
     let StateComponent { name, encryption, .. } = &*store.component;
     let sum = |_| async {
         Ok((Tally::read((store.store(), name), encryption, &physical).await?.value.unwrap_or(0), 0))

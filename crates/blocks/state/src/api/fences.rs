@@ -54,6 +54,7 @@ impl MetadataFences {
             };
             return if is_slip { Err(misspelt(name, "ifFence")) } else { Ok(()) };
         }
+
         let mut known = self.0.lock();
         if known.contains_key(value) {
             return Ok(());

@@ -140,6 +140,7 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
     let store = find(&x.host, &x.trace, &request.store_name)?
         .in_session(headers.as_ref())
         .with_metadata(&request.metadata);
+
     // An item's metadata replaces the request's, but both fences must hold.
     store.note_fences(&request.metadata)?;
     let mut changes = Transaction::new(&store);
@@ -150,6 +151,7 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
         let metadata = || super::metadata::merged(own, &request.metadata);
         changes.add(change(&store, item, &request.metadata)?, metadata)?;
     }
+
     let committing = changes.commit_with((key, &request.metadata), fences, &x.trace, x.deadline);
     let is_duplicate = committing.await?;
     let mut response = respond(&store, ());
@@ -189,6 +191,7 @@ fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     if let Some(saga) = store.pending.seen.get().and_then(|saga| saga.parse().ok()) {
         response.metadata_mut().insert(names::PENDING, saga);
     }
+
     for (name, value) in store.response_headers() {
         value
             .parse()

@@ -117,6 +117,7 @@ async fn delete(
     if tags.next().is_some() {
         return Err(malformed("If-Match is given more than once"));
     }
+
     let consistency = check_consistency(query.consistency.get())?;
     let concurrency = concurrency(query.concurrency.get())?;
     let write_options =
@@ -173,6 +174,7 @@ async fn transact(
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     store.note_fences(&metadata)?;
     metadata.extend(x.metadata());
+
     let store = store.with_metadata(&metadata);
     let changes =
         of_steps(&store, transaction.operations.unwrap_or_default(), x.content(), &metadata)?;
@@ -203,6 +205,7 @@ pub async fn transact_with(
         return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
     }
     store.joined = Some((joined.space, joined.unchanged.0, joined.unchanged.1));
+
     let store = store.with_metadata(&metadata);
     let mut changes = of_steps(&store, parse_list(operations.as_bytes())?, x.content(), &metadata)?;
     changes.also = joined.writes;
@@ -233,6 +236,7 @@ fn of_steps<'a>(
             )?;
             continue;
         }
+
         let is_upsert = operation::is_upsert(step.operation.as_deref().unwrap_or_default())?;
         let item = step.request.unwrap_or_default();
         let body = is_upsert.then_some(body);
@@ -313,6 +317,7 @@ fn change(
     // Before the request's metadata replaces the item's: both fences must hold.
     store.note_fences(&own)?;
     own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
+
     let concurrency = concurrency(options.concurrency.as_deref())?;
     let write_options = WriteOptions { etag: item.etag, concurrency, consistency, metadata: own };
     let Some(body) = body else { return store.delete(&key, write_options) };

@@ -64,6 +64,7 @@ impl Transaction<'_> {
             self.expire_receipt_with(id, marker);
         }
         self.changes.extend(change);
+
         let result = match entry(metadata, names::INBOX_ID)
             .and_then(|id| InboxCall::named_by(store.host, id))
         {
@@ -102,16 +103,19 @@ impl StateStore<'_> {
             .map_or(0, |_| InboxCall::lifetime(self.host).as_secs());
         let ttl = entry(metadata, names::INBOX_TTL)
             .map_or_else(|| DEFAULT_TTL.max(of_call).to_string(), str::to_owned);
+
         // A store may place a key by its metadata, and the marker is read with the transaction's.
         let mut own = metadata.clone();
         own.retain(|name, _| !name.eq_ignore_ascii_case(names::TTL_IN_SECONDS));
         own.insert(names::TTL_IN_SECONDS.to_owned(), ttl);
+
         let write_options = WriteOptions {
             etag: None,
             consistency: Consistency::Unspecified,
             concurrency: Some(Concurrency::FirstWrite),
             metadata: own,
         };
+
         let mut change = self.set(
             &key,
             Bytes::from_static(MARKER),

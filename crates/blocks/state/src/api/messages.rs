@@ -114,6 +114,7 @@ mod tests {
         assert_eq!(read.etag, None);
         assert_eq!(read.metadata.unwrap().0, [("ttlInSeconds".to_owned(), "1".to_owned())].into());
         assert_eq!(read.options.unwrap().concurrency.as_deref(), Some("first-write"));
+
         for wrong in
             ["[]", "null", "5", r#"{"keys":"a"}"#, r#"{"keys":[1]}"#, r#"{"parallelism":"all"}"#]
         {

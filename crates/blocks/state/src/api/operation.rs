@@ -131,6 +131,7 @@ pub(super) fn find<'a>(
         fault.with("appID", &*host.app_id)
     })?;
     let mark = all.of::<EncryptionMark>().get(&*component.name);
+
     // A cache needs the mark for its flushes in any case.
     let mark = mark.filter(|mark| cached.is_some() || !mark.allows_writes()).cloned();
     let store = StateStore {
@@ -201,6 +202,7 @@ impl StateStore<'_> {
                 ))
             })
         });
+
         let oldest = match (consistency, seen.transpose()?) {
             (Consistency::Strong, _) => None,
             (Consistency::Eventual, None) => Some(0),
@@ -425,6 +427,7 @@ impl StateStore<'_> {
                 .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
                 .map_or(Ttl::Never, Ttl::After),
         };
+
         let consistency = write_options.consistency;
         let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
         let key = self.physical(key)?;
@@ -493,6 +496,7 @@ impl StateStore<'_> {
                 Fault::new(&codes::STATE_UNSUPPORTED, message)
             })
         };
+
         for change in changes {
             if change.etag().is_some() || change.concurrency() != Concurrency::LastWrite {
                 require(Feature::Etags)?;
@@ -543,6 +547,7 @@ impl StateStore<'_> {
                 matches!(operation, "get" | "bulk_get" | "list"),
             );
         }
+
         let failure: Option<&dyn fmt::Display> = match &result {
             Err(gave_up) => Some(gave_up),
             Ok(answer @ Err(error)) if class(answer) != Class::Ignored => Some(error),

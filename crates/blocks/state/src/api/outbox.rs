@@ -109,6 +109,7 @@ impl<'a> Transaction<'a> {
                 "a cache that writes back has no transactions",
             ));
         }
+
         let outbox = self.store.outbox();
         let pubsub =
             metadata.remove(PUBSUB_NAME).or_else(|| outbox.map(|outbox| outbox.pubsub.clone()));
@@ -128,6 +129,7 @@ impl<'a> Transaction<'a> {
             );
             return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
         }
+
         let event = OutboxEvent {
             key: String::new(),
             data,
@@ -159,6 +161,7 @@ impl<'a> Transaction<'a> {
             self.also.extend(topic.plan(messages, store.space(), None).await?);
             planned.push((topic, types));
         }
+
         let result = self.commit_with_outbox(fences, trace, deadline).await;
         for (topic, types) in planned {
             topic.planned(&types, trace, started, &result);
@@ -180,6 +183,7 @@ impl<'a> Transaction<'a> {
                 "the projection of key {key} has no matching operation that sets the key"
             )));
         }
+
         // A cache that writes back refuses the transaction, and says why.
         let publishes = !events.is_empty() && !store.writes_back();
         let (true, Some(outbox)) = (publishes, store.outbox()) else {
@@ -239,6 +243,7 @@ impl OutboxEvent {
             }
             None => (data, content_type),
         };
+
         let mut content_type = content_type.unwrap_or_default();
         let mut attributes = Metadata::new();
         let mut as_written = Metadata::new();
@@ -263,6 +268,7 @@ impl OutboxEvent {
                 attributes.insert(format!("{}{lower}", names::CLOUD_EVENT_METADATA), value);
             }
         }
+
         let has_own_id = attributes.get(ID).is_some_and(|id| !id.is_empty());
         if !has_own_id {
             attributes.insert(ID.to_owned(), id);
@@ -360,6 +366,7 @@ mod tests {
             ("datacontenttype", "application/json"),
             ("outbox.projection", "false"),
         ];
+
         let event = OutboxEvent::of(&Set::new("k", "1"), metadata(&given));
         let (mut event, additions) = event.message(&BTreeMap::new(), "id".to_owned());
         additions.apply(&mut event);

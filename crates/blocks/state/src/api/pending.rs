@@ -70,6 +70,7 @@ impl Marks {
             }
             are_used.store(true, Ordering::Relaxed);
         };
+
         let watching = marks.closed.clone().run_until_cancelled_owned(watching);
         drop(space.world().spawn("pending keys", Box::pin(async { watching.await.unwrap_or(()) })));
         marks
@@ -104,6 +105,7 @@ pub fn marks(
         )));
     }
     let app = target.id();
+
     // A key prefix tells the namespace `default` from none.
     let namespace = if target.is_in(&host.namespace) {
         &host.namespace
@@ -184,6 +186,7 @@ impl Pending {
         let Some(marks) = host.part::<Marks>().get() else { return Ok(Passage::default()) };
         let keys: Vec<_> =
             physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
+
         // It is named by its id, or as in the header of a step.
         let is_foreign = |Mark { app_id, saga }: &&Mark| {
             self.own_saga.get().is_none_or(|own| {
@@ -197,6 +200,7 @@ impl Pending {
             found.iter().flatten().find(is_foreign).map(|mark| self.seen.set(mark.saga.clone()));
             return Ok(Passage::default());
         }
+
         let world = &*host.world;
         let mut watch = None;
         loop {
@@ -218,6 +222,7 @@ impl Pending {
                 }
                 return Ok(passage);
             };
+
             let is_over = match &mut watch {
                 _ if !self.waits() => true,
                 Some((watched, changes)) if watched == key => {

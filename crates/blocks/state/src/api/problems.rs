@@ -21,6 +21,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             .about("target", &**name);
         Some(problem)
     };
+
     let components = host.components.load();
     let mut problems: Vec<_> =
         components.of::<StateComponent>().values().filter_map(|store| problem(store)).collect();
@@ -39,6 +40,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         .next("give the component its key");
         problems.push(problem.about("target", name));
     }
+
     for (name, mark) in components.of::<EncryptionMark>() {
         let Some(key) = mark.unset_key() else { continue };
         let what = format!("{name} could not record that it is encrypted");

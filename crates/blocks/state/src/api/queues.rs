@@ -37,6 +37,7 @@ pub(crate) fn open(
             let queue = external_outbox(publisher.name(), &publisher.place());
             add(name, queue, Box::new(Published(Arc::clone(store))));
         }
+
         if let Some(space) = space {
             let locks = Locks {
                 space: space.clone(),
@@ -46,6 +47,7 @@ pub(crate) fn open(
             add(name, Queue { name: name.clone(), content: Content::Locks }, Box::new(locks));
         }
     }
+
     for (name, cache) in components.of::<CachedComponent>() {
         let behind = components.of::<StateComponent>().get(&cache.settings().store);
         let Some(store) = behind.map(|behind| behind.store.as_cached(&behind.name)) else {

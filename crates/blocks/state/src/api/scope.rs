@@ -56,6 +56,7 @@ impl<'a> Scope<'a> {
         let components = host.components.load();
         Scoping::applies_to(&components, name)
             .map_err(|why| Fault::new(&codes::STATE_GET, format!("state store {name}: {why}")))?;
+
         let scope = store.component.scope_prefix(&components, host.name()) + start;
         if store.component.store.is_partitioned() {
             // As in Dapr, the keys of an actor are in the partition `APP||TYPE||ID`.

@@ -128,6 +128,7 @@ impl<'a> Search<'a> {
         if is_partial && query.is_sorted() {
             return Err(malformed("a query with sort cannot be partial"));
         }
+
         search.allowed = if is_partial { PAGE } else { QUERY };
         if let AnyStore::External(system) = store.store()
             && !store.component.store.can_list()
@@ -135,6 +136,7 @@ impl<'a> Search<'a> {
             let query = query.for_store(metadata.clone());
             return Box::pin(search.delegate(&**system, query, is_partial)).await;
         }
+
         // As in Dapr, the token of a sorted query is an offset, and every page that has results has a token.
         let offset = query.token.parse::<usize>().ok();
         let (found, token, is_end) = if query.is_sorted() {
@@ -173,10 +175,12 @@ impl<'a> Search<'a> {
         if primary.is_some() || secondary.is_some() {
             return Err(store.no_queries());
         }
+
         let limit = query.limit.unwrap_or(usize::MAX);
         let (mut skip, token) = split_token(&query.token);
         query.token = token;
         query.limit = query.limit.map(|limit| limit.saturating_add(skip));
+
         let mut found = Vec::new();
         loop {
             let asking = |_| system.query(&query);
@@ -191,6 +195,7 @@ impl<'a> Search<'a> {
                 return Ok((found, format!("{INSIDE_PAGE}{end}:{}", query.token)));
             }
             skip = skip.saturating_sub(count);
+
             // Some systems repeat the token at the end.
             let Some(next) = page.next.filter(|next| *next != query.token) else {
                 return Ok((found, String::new()));
@@ -224,6 +229,7 @@ impl<'a> Search<'a> {
                 let item = item?;
                 best.extend(query.rank(&item.data).map(|rank| (rank, key, item)));
             }
+
             if next.is_none() || best.len() / 2 > wanted {
                 best.sort_by(|one, other| {
                     query.compare(&one.0, &other.0).then_with(|| one.1.cmp(&other.1))
@@ -232,6 +238,7 @@ impl<'a> Search<'a> {
                 best.dedup_by(|one, other| one.1 == other.1);
                 best.truncate(wanted);
             }
+
             if best.iter().map(|(_, _, item)| item.data.len()).sum::<usize>() > ANSWER_BYTES_MAX {
                 return Err(too_many_bytes());
             }
@@ -259,6 +266,7 @@ impl<'a> Search<'a> {
             });
             judged.collect::<Result<Vec<_>, _>>()
         };
+
         let mut found = matching(self.carried(carried).await?)?;
         let mut seen: BTreeSet<_> = found.iter().map(|(key, _)| key.clone()).collect();
         let mut step = limit.min(STEP_MAX);
@@ -274,6 +282,7 @@ impl<'a> Search<'a> {
                 step = (step * room / count).max(1);
                 continue;
             }
+
             entries.retain(|(key, _)| seen.insert(key.clone()));
             bytes += entries
                 .iter()
@@ -286,10 +295,12 @@ impl<'a> Search<'a> {
             found.extend(entries);
             is_end = next.is_none();
             after = next;
+
             let estimate =
                 step.saturating_mul(limit.saturating_sub(found.len())).checked_div(count);
             step = estimate.unwrap_or(step * 10).clamp(1, STEP_MAX);
         }
+
         let carried = found.split_off(limit.min(found.len())).into_iter().map(|(key, _)| key);
         let position = Position(after, carried.collect(), is_end);
         Ok((found, position))
@@ -334,6 +345,7 @@ impl<'a> Search<'a> {
         self.spent.requests += 1;
         self.spent.entries += entries.len();
         self.spent.bytes += entries.iter().map(|entry| entry.item.data.len()).sum::<usize>();
+
         let own = |Listed { key, item }| {
             if matches!(crate::StoredKey::parse(&key), crate::StoredKey::ActorFence { .. }) {
                 return None;
@@ -367,6 +379,7 @@ impl<'a> Search<'a> {
             );
             return Fault::new(&codes::STATE_QUERY_TOO_LARGE, message);
         }
+
         let message = format!(
             "the query would examine more than {} entries or 256 MiB of the state store {}, with the ids of its inbox and the stripes of its counters",
             QUERY.entries, self.store.component.name

@@ -62,6 +62,7 @@ impl Drop for Writing {
         if self.keys.is_empty() {
             return;
         }
+
         let cache = Arc::clone(&self.cache);
         let keys = std::mem::take(&mut self.keys);
         let invalidate = move |cache: &Arc<Cache>| {
@@ -69,6 +70,7 @@ impl Drop for Writing {
             cache.log_later(keys.clone());
         };
         invalidate(&cache);
+
         let again = async move {
             for pause in LATE_PAUSES {
                 cache.world().sleep(Duration::from_secs(pause)).await;
@@ -110,6 +112,7 @@ impl Cache {
                 self.world().sleep(READ_INTERVAL_MAX).await;
             }
         };
+
         let why = |_| {
             StoreFault::Unavailable(
                 "a write of the key waits in the cache; a plain save or delete replaces it"
@@ -196,6 +199,7 @@ impl Cache {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let backlog = Some(backlog(&*snapshot, self.queue().await?).await?.0);
         self.backlog.send_if_modified(|known| std::mem::replace(known, backlog) != backlog);
+
         // Entries expire by the store's clock, which may jump.
         let age = |read: &LastRead| {
             let by_store = Duration::from_millis(self.space.now().0.abs_diff(read.store_time.0));

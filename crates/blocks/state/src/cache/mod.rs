@@ -141,6 +141,7 @@ impl Cache {
             settings,
             on_load,
         });
+
         let own = Arc::clone(&cache);
         let working = async move {
             tokio::select! {
@@ -196,6 +197,7 @@ impl Cache {
         if !self.is_trusted() || keys.len() > KEYS_PER_READ_MAX {
             return None;
         }
+
         let entries = self.entries();
         let world = self.space.world();
         let now = world.mono();
@@ -219,6 +221,7 @@ impl Cache {
         if !self.is_trusted() || keys.len() > KEYS_PER_READ_MAX {
             return self.read_fresh(&self.store, keys).await;
         }
+
         let entries = &self.entries();
         let world = self.space.world();
         let asked = world.mono();
@@ -235,6 +238,7 @@ impl Cache {
                 served => served,
             }
         };
+
         let mut all = stream::iter(0..keys.len()).map(get).buffered(LOADS_AT_ONCE);
         let mut items = Vec::new();
         let mut bytes = 0;
@@ -265,6 +269,7 @@ impl Cache {
         if keys.len() > KEYS_PER_READ_MAX {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
+
         // In this order, since a pending write is deleted only when the store has it.
         let pending = self.pending(keys).await?;
         let others = keys.iter().zip(&pending).filter(|(_, pending)| pending.is_none());
@@ -296,6 +301,7 @@ impl Cache {
         let began = self.world().mono();
         let bytes = key.len() + ENTRY_BYTES;
         let item = self.read_fresh(&self.store, &[key]).await?.pop().flatten();
+
         // A copy, since the value may be a slice of a larger buffer.
         let item = item.map(|item| Item { data: item.data.to_vec().into(), ..item });
         let expires_in =

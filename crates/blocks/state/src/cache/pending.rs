@@ -36,6 +36,7 @@ pub(crate) async fn backlog(
         .map(|value| FLUSHED.decode(value.bytes))
         .transpose()?
         .unwrap_or_default();
+
     let written = found
         .pop()
         .flatten()
@@ -134,6 +135,7 @@ impl Cache {
                 self.space.snapshot(Level::Linearizable).await?.get_many(&rows).await?,
             )
         };
+
         // Another runtime may write back, as during a deploy. Unless that is known, write-through goes on without the key space.
         let rows = if self.settings.writes_back || self.has_backlog() {
             reading.await.map_err(of_own_store)?

@@ -76,12 +76,14 @@ impl QueueChoice {
                 queue: row.value.name,
                 revision: row.revision,
             };
+
             if is_of_this_store {
                 of_this_store.push(choice);
             } else {
                 of_other_stores.push(choice);
             }
         }
+
         let of_this_cache = of_this_store.iter().filter(|choice| choice.cache == *cache);
         if let Some(choice) = of_this_cache.max_by_key(|choice| choice.store == *store) {
             return Ok(choice.queue.clone());
@@ -100,6 +102,7 @@ impl QueueChoice {
         if used.iter().any(|Row { key: (_, queue), .. }| queue == cache) {
             return Ok(cache.clone());
         }
+
         used.sort_by_key(|row| row.revision);
         for Row { key: queue, .. } in used.iter().rev() {
             if self.has_store_of(snapshot, queue).await? {
@@ -116,6 +119,7 @@ impl QueueChoice {
                 !self.siblings.contains(&choice.cache) && has_no_other_store(&choice.queue)
             })
             .max_by_key(|choice| choice.revision);
+
         Ok(match predecessor {
             Some(choice) => choice.queue.clone(),
             None if belongs_to_sibling(cache) => format!("{cache}@{store}"),

@@ -59,6 +59,7 @@ impl Cache {
                 format!("{pending_max} writes wait for {store}, and maxPending allows no more");
             return Err(StoreFault::Full(why).into());
         }
+
         let queue = self.queue().await.map_err(of_own_store)?;
         let now = self.space.now();
         let delta = i64::try_from(keys.len()).unwrap_or(i64::MAX);
@@ -71,6 +72,7 @@ impl Cache {
                 let max = limits::KEY_BYTES_MAX.saturating_sub(key.len() - bytes);
                 return Err(ApplyError::Key(IllegalKey::TooLong { bytes, max }));
             }
+
             writes.push(Write::Put {
                 key,
                 value: PendingWrite {
@@ -83,6 +85,7 @@ impl Cache {
                 expires_at: None,
             });
         }
+
         let writing = self.writing(keys);
         within(self.world(), deadline, self.space.write(writes))
             .await
@@ -103,6 +106,7 @@ impl Cache {
             until_done(self.world(), "cache flushes", || self.queue()).await
         };
         let Some(queue) = self.closing.run_until_cancelled(is_needed).await else { return };
+
         let busy = Arc::new(tokio::sync::Mutex::new(()));
         let task = |slot: Slot| {
             let cache = Arc::clone(self);
@@ -114,6 +118,7 @@ impl Cache {
                 slot.draining.cancelled().await;
             }
         };
+
         let stop = async {
             self.closing.cancelled().await;
             drop(
@@ -132,6 +137,7 @@ impl Cache {
         if until_done(world, "cache flushes", read).await.is_some() {
             world.sleep(TIMEOUT).await;
         }
+
         let mut backlog = self.backlog.subscribe();
         let mut has_failed = false;
         let mut failed = BTreeSet::new();
@@ -149,6 +155,7 @@ impl Cache {
                 Ok(cause) => has_failed = !cause.is_empty(),
                 Err(_) => world.sleep(RETRY_DELAY).await,
             }
+
             let pause = self.settings.flush_interval.max(if has_failed {
                 2 * RETRY_DELAY
             } else {
@@ -186,10 +193,12 @@ impl Cache {
         if count == 0 {
             return Ok(String::new());
         }
+
         // Keys that are added at the end must not keep the flush from ending.
         let last = snapshot.scan(&range, 1, Direction::Backward).await?.entries.pop();
         range.end = Some(last.map_or(range.start.clone(), |last| range.after(&last.key).start));
         drop(snapshot);
+
         let mut left = 0;
         let mut cause = String::new();
         let mut is_unreachable = false;
@@ -202,6 +211,7 @@ impl Cache {
             } else {
                 postponed.extend(keys.extract_if(.., |key| suspects.contains(key)));
             }
+
             if !is_unreachable
                 && !keys.is_empty()
                 && let Some(failure) = self.flush_batch(&mut keys, fence).await?
@@ -212,6 +222,7 @@ impl Cache {
             }
             left += keys.len() as u64;
         }
+
         let failing_since_ms = if left == 0 {
             0
         } else if before.cause.is_empty() {
@@ -219,6 +230,7 @@ impl Cache {
         } else {
             before.failing_since_ms
         };
+
         let result = &Flushed {
             writes: (before.writes + count).saturating_sub(left),
             cause,
@@ -262,6 +274,7 @@ impl Cache {
         let count = keys.len();
         // From another key each time, so that keys which always fail hold none up.
         keys.rotate_left(usize::try_from(self.world().random() % count as u64).unwrap_or(0));
+
         let mut cause = format!("{:.100}: {error}", keys[0]);
         for key in std::mem::take(keys) {
             if in_a_row < FAILURES_MAX && count > 1 {
@@ -276,6 +289,7 @@ impl Cache {
             }
             failed.push(key);
         }
+
         *keys = failed;
         if keys.is_empty() {
             return Ok(None);
@@ -298,6 +312,7 @@ impl Cache {
                 Ok(Err(error)) => return Ok(Err(error.before_write())),
                 Err(_) => return Ok(Err(ApplyError::TooLate)),
             };
+
         let deadline = Deadline::after(world, TIMEOUT);
         let rows = &keys.iter().map(|key| pending_key(queue, key)).collect::<Vec<_>>();
         let claim = |tx: Tx| async move {
@@ -321,11 +336,13 @@ impl Cache {
             changes.extend(self.change(key, write.item(now), stored, now));
             flushed.push((row, found.revision));
         }
+
         if let Some(mark) = &self.mark
             && let Err(error) = mark.before_flush(&mut changes, deadline).await
         {
             return Ok(Err(error));
         }
+
         let applied = match &self.store {
             _ if changes.is_empty() => Ok(()),
             AnyStore::External(store) => {
@@ -341,6 +358,7 @@ impl Cache {
             }
             return Ok(Err(error));
         }
+
         let flushed = &flushed;
         let remove = |tx: Tx| async move {
             let remove_one = async |(row, revision): &(&Bytes, u64)| {
@@ -354,6 +372,7 @@ impl Cache {
                 Ok::<_, TransactError<StoreFault>>(())
             };
             futures_util::future::try_join_all(flushed.iter().map(remove_one)).await?;
+
             // For the caches of other apps, which do not see these pending writes.
             tx.write(self.invalidation(keys.to_vec()));
             Ok(())

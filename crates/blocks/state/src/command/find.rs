@@ -145,6 +145,7 @@ async fn list(
             values,
             ..ListQuery::default()
         };
+
         let page = ListState::call(&client, [store])
             .query(&query)
             .send(&format!("listing {store}"))
@@ -155,6 +156,7 @@ async fn list(
             break;
         }
     }
+
     output::rows(args.output.format(), &COLUMNS[..2 + usize::from(values)], &rows);
     after
         .into_iter()
@@ -172,6 +174,7 @@ async fn hot(StoreArgs { store, args }: &StoreArgs, context: &Context) -> Result
             *sum = (sum.0 + reads, sum.1 + writes);
         }
     }
+
     let mut rows: Vec<_> =
         sums.into_iter().map(|(key, (reads, writes))| HotKey { key, reads, writes }).collect();
     rows.sort_by_key(|row| std::cmp::Reverse(row.reads + row.writes));

@@ -121,6 +121,7 @@ async fn set(
         let seconds = ttl.as_secs_f64().ceil().max(1.0);
         Metadata([(names::TTL_IN_SECONDS.to_owned(), seconds.to_string())].into())
     });
+
     // The etag is checked without first-write concurrency, after which Redis would refuse the app's saves without an etag.
     let item =
         StateItem { key: Some(key), value: Some(&value), etag, metadata, ..StateItem::default() };

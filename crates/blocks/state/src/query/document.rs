@@ -32,6 +32,7 @@ fn mend(mut rest: &str) -> String {
         };
         is_in_text ^= first == '"';
         depth += usize::from(!is_in_text && matches!(first, '[' | '{'));
+
         let closes = !is_in_text && matches!(first, ']' | '}');
         if depth > DEPTH_MAX {
             instead = Some(if closes && depth == DEPTH_MAX + 1 { "null" } else { "" });

@@ -53,6 +53,7 @@ impl Query {
         if text.len() > QUERY_BYTES_MAX {
             return Err(QueryError::TooLarge);
         }
+
         let json = serde_json::from_slice(without_bom(text))
             .map_err(|error| QueryError::Json(why_unread(text, &error)))?;
         let [filter, sort, page] = fields(json, "a query", ["filter", "sort", "page"])?;
@@ -173,6 +174,7 @@ impl Filter {
         if *count > CONDITIONS_MAX {
             return Err(QueryError::TooManyConditions);
         }
+
         let (operator, operand) = only_member(given).ok_or(QueryError::NotOneOperator)?;
         let takes = |takes| QueryError::Operand { operator: operator.clone(), takes };
         let orders: &[Ordering] = match &*operator {
@@ -191,6 +193,7 @@ impl Filter {
             "LTE" => &[Less, Equal],
             other => return Err(QueryError::UnknownOperator(other.to_owned())),
         };
+
         let (path, value) = only_member(operand)
             .ok_or_else(|| takes("one path with its value; join several with AND"))?;
         let path = Path::parse(&path)?;

@@ -96,6 +96,7 @@ async fn of_two_changes_to_a_key_the_later_wins_and_both_see_the_state_before() 
         Change::Set(Set::new("new", "1").first_write()),
         Change::Set(Set::new("new", "2").first_write()),
     ];
+
     let committed = apply(&store, changes).await.unwrap();
     assert_eq!(text(&store, "k").await.as_deref(), Some("2"));
     assert_eq!(text(&store, "new").await.as_deref(), Some("2"));
@@ -127,10 +128,12 @@ async fn added_writes_share_the_commit_and_its_conditions() {
     let refused = vec![Change::Set(Set::new("k", "2").first_write())];
     assert_eq!(store.apply_with(refused, Vec::new(), write(), soon(&store)).await, mismatch("k"));
     assert_eq!(read(&store).await, None);
+
     for changes in [vec![Change::Set(Set::new("k", "3"))], Vec::new()] {
         let committed = store.apply_with(changes, Vec::new(), write(), soon(&store)).await.unwrap();
         assert_eq!(read(&store).await.unwrap().revision, committed.revision);
     }
+
     // Both are in one key space, but the added key is outside the store's range.
     assert!(KeyRange::all().contains(&outbox));
     assert_eq!(store.list("", None, 10).await.unwrap().entries.len(), 1);

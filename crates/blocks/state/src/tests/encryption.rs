@@ -88,6 +88,7 @@ fn a_value_is_read_with_either_key_and_without_its_key_is_an_error() {
         ] {
             assert_eq!(with(primary, secondary).decrypt(old.clone()), expected);
         }
+
         let new = stored(&with(key("new", 64), key("old", 32)), &plain).unwrap();
         assert_eq!(with(key("new", 64), None).decrypt(new).as_ref(), Ok(&plain));
         assert_eq!(stored(&with(None, key("old", 32)), &plain).as_ref(), Ok(&plain));

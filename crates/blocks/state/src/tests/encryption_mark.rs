@@ -101,6 +101,7 @@ async fn a_store_that_is_down_is_asked_again_and_one_shard_is_enough() {
     let deadline = soon(&shard);
     with_keys.before_write(deadline).await.unwrap();
     assert_eq!(with_keys.unset_key(), Some("shop||||encrypted:db"));
+
     for mark in [&without_keys, &other_app] {
         assert!(matches!(mark.before_write(deadline).await, Err(ApplyError::Store(_))));
         assert!(!mark.refuses_writes());

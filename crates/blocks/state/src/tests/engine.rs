@@ -85,6 +85,7 @@ async fn a_get_is_one_snapshot_and_a_plain_set_is_one_commit() {
     assert_eq!(calls(), (0, 1));
     let item = store.get("k").await.unwrap().unwrap();
     assert_eq!(calls(), (1, 0));
+
     let keys: Vec<String> = (0..1_000).map(|n| n.to_string()).collect();
     store.get_many(&keys).await.unwrap();
     assert_eq!(calls(), (1, 0));

@@ -18,6 +18,7 @@ async fn a_value_is_there_until_its_time_and_not_after() {
     world.sleep(2 * SECOND - Duration::from_millis(1)).await;
     assert_eq!(text(&store, "k").await.as_deref(), Some("v"));
     world.sleep(Duration::from_millis(1)).await;
+
     // A local snapshot does not move the engine's time: the store must check the clock itself.
     assert_eq!(store.get_at("k", Level::Local).await.unwrap(), None);
     assert_eq!(text(&store, "k").await, None);
@@ -59,6 +60,7 @@ async fn zero_and_out_of_range_ttls_never_expire() {
         set(&store, Set::new("k", "v").expiring(ttl)).await.unwrap();
         assert_eq!(store.get("k").await.unwrap().unwrap().expires_at, None, "{ttl:?}");
     }
+
     set(&store, Set::new("k", "v").expiring(Ttl::After(Duration::from_nanos(1)))).await.unwrap();
     let short = store.get("k").await.unwrap().unwrap().expires_at;
     assert_eq!(short, Some(Wall(world.wall().0 + 1)));

@@ -79,6 +79,7 @@ impl Model {
             Tag::Past(which) => Some(self.etags[which % self.etags.len()].clone()),
             Tag::Malformed => Some("x".to_owned()),
         };
+
         let concurrency =
             if planned.first_write { Concurrency::FirstWrite } else { Concurrency::LastWrite };
         if !planned.set {
@@ -104,6 +105,7 @@ impl Model {
                 return Some(ApplyError::EtagMalformed { key: change.key().to_owned(), etag });
             }
         }
+
         changes.iter().find_map(|change| {
             let present = self.items.get(change.key()).map(|item| item.etag.clone());
             let holds = match given(change) {
@@ -152,6 +154,7 @@ async fn check(store: &Store, model: &Model) -> Result<(), TestCaseError> {
     for (key, expected) in keys.iter().zip(expected) {
         prop_assert_eq!(unstamped(store.get(key).await.unwrap()), expected);
     }
+
     let listing = store.list("", None, 100).await.unwrap();
     let listed: BTreeMap<_, _> = listing
         .entries

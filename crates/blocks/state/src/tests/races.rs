@@ -48,6 +48,7 @@ async fn sixty_four_tasks_increment_one_key_and_none_is_lost() {
             }
         });
     }
+
     while let Some(done) = tasks.join_next().await {
         done.unwrap();
     }
@@ -65,6 +66,7 @@ async fn first_write_has_one_winner() {
             store.apply(vec![mine], long_deadline(&store)).await.is_ok().then_some(me)
         });
     }
+
     let mut winners = Vec::new();
     while let Some(done) = tasks.join_next().await {
         winners.extend(done.unwrap());
@@ -82,6 +84,7 @@ async fn transfer(store: &Store, from: &str, to: &str) {
     if number(source) == 0 {
         return;
     }
+
     let changes =
         vec![guarded(from, source, number(source) - 1), guarded(to, target, number(target) + 1)];
     match store.apply(changes, long_deadline(store)).await {
@@ -96,6 +99,7 @@ async fn money_moves_but_is_never_made_or_lost() {
     let (world, store) = fresh();
     let filled = ACCOUNTS.map(|account| Change::Set(Set::new(account, "100"))).to_vec();
     store.apply(filled, soon(&store)).await.unwrap();
+
     let mut tasks = JoinSet::new();
     for _ in 0..16 {
         let store = store.clone();
@@ -113,6 +117,7 @@ async fn money_moves_but_is_never_made_or_lost() {
             }
         });
     }
+
     while let Some(done) = tasks.join_next().await {
         done.unwrap();
     }

@@ -27,6 +27,7 @@ async fn an_item_is_what_was_set() {
     assert_eq!(item.content_type.as_deref(), Some("application/json"));
     assert_eq!(item.etag, committed.revision.to_string());
     assert_eq!(item.expires_at, None);
+
     set(&store, Set::new("k", "")).await.unwrap();
     let item = store.get_at("k", Level::Local).await.unwrap().unwrap();
     assert_eq!((item.data.len(), item.content_type), (0, None));
@@ -63,6 +64,7 @@ async fn pages_follow_each_other_without_gap_or_overlap() {
     let (_world, store) = fresh();
     let keys = ["app||a", "app||b", "app||c", "app||d", "app||e", "other||a"];
     fill(&store, &keys).await;
+
     let mut seen = Vec::new();
     let mut after = None;
     loop {

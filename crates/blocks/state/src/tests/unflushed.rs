@@ -23,6 +23,7 @@ async fn the_wait_for_a_busy_key_ends_with_its_flush() {
         pending_max: 10_000,
     };
     let cache = Cache::start(space.clone(), behind.clone(), settings, Box::new(|| {}));
+
     // The first flush, which finds nothing, is over by then.
     space.world().sleep(FLUSH_INTERVAL / 2).await;
     let write = async || {

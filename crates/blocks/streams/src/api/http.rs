@@ -108,6 +108,7 @@ pub(super) async fn readable(
     if !embedded.component.can_subscribe(&host.app_id, topic) {
         embedded.may_publish(host, topic)?;
     }
+
     if !embedded.component.streams.contains(topic) {
         // A misspelt topic must not look like an empty one.
         let kept =
@@ -161,6 +162,7 @@ async fn append(
             "an append has no query: expectedVersion and metadata go in its body",
         ));
     }
+
     let AppendRequest { expected_version, events, state } =
         request.json_with(|body| parse_object(body, "an append")).await?;
     if state.is_none() && x.parts.headers.contains_key("if-fence") {
@@ -168,6 +170,7 @@ async fn append(
             "If-Fence needs an append with state; the expected version guards the others",
         ));
     }
+
     let key = key_in(&x.parts.headers, names::IDEMPOTENCY_KEY)
         .map_err(|why| malformed(&why.to_string()))?;
     let events = events.into_iter().map(|StreamEvent { id, r#type, data, metadata }| NewEvent {
@@ -176,6 +179,7 @@ async fn append(
         data,
         metadata: metadata.unwrap_or_default(),
     });
+
     let events = events.collect::<Vec<_>>();
     let world = &*x.host.world;
     let failed = |error| match error {
@@ -189,6 +193,7 @@ async fn append(
             None => Some(turns.0[usize::from(digest([path[2].as_bytes()])[0])].lock().await),
             Some(_) => None,
         };
+
         loop {
             let mut append =
                 match stream.prepare(expected_version, &events, key).await.map_err(failed)? {
@@ -198,6 +203,7 @@ async fn append(
             let types = EventTypes::of(&append.messages);
             let started = world.mono();
             append.messages = topic.messages(std::mem::take(&mut append.messages), x.trace).await?;
+
             let committed = match &state {
                 None => append.commit(x.deadline).await.map_err(failed),
                 Some(state) => {
@@ -255,6 +261,7 @@ async fn read(
         schema: query.schema.get().unwrap_or_default().to_owned(),
         limit: limit(&query.limit)?,
     };
+
     let what = format!("read the stream {name}");
     let stream = Stream::new(&readable(x.host, &pubsub, &topic).await?.broker, &topic, &name);
     let mut history = stream
@@ -265,6 +272,7 @@ async fn read(
     let damaged =
         |why: &dyn std::fmt::Display| Fault::new(&codes::STORE, format!("could not {what}: {why}"));
     upcast_all(x.host, &topic, &mut history.events).await.map_err(|why| damaged(&why))?;
+
     let events = history.events.iter().map(|event| serde_json::from_slice(&event.data));
     let snapshot = history.snapshot.map(|Snapshot { version, data }| {
         RawValue::from_string(data).map(|data| StreamSnapshot {
@@ -273,6 +281,7 @@ async fn read(
             data,
         })
     });
+
     Ok(Json(StreamPage {
         events: events.collect::<Result<_, _>>().map_err(|why| damaged(&why))?,
         snapshot: snapshot.transpose().map_err(|why| damaged(&why))?,
@@ -294,17 +303,20 @@ async fn delete(
     if !is_query_known || !request.bytes().await?.is_empty() {
         return Err(malformed("a deletion has no body, and no other query than expectedVersion=N"));
     }
+
     let (stream, _) = writable(x.host, &path)?;
     let world = &*x.host.world;
     let source = x.host.app_id.clone();
     let deadline = x.deadline;
     let (answer, result) = tokio::sync::oneshot::channel();
+
     // The erasure goes on if the client leaves.
     let deleting = async move {
         let Some(last) = stream.end(&source, expected, deadline).await? else { return Ok(None) };
         stream.erase(last).await.map(|()| Some(last))
     };
     drop(world.spawn("stream deletion", Box::pin(async { drop(answer.send(deleting.await)) })));
+
     let deleted = within(world, deadline, result)
         .await
         .ok()
@@ -358,6 +370,7 @@ async fn list(
     if prefix.len().max(after.len()) > crate::stream::NAME_BYTES_MAX {
         return Err(malformed("prefix and after have at most 255 bytes"));
     }
+
     let broker = readable(x.host, &pubsub, &topic).await?.broker;
     let listed = Stream::list(&broker, &topic, (prefix, after), limit(&query.limit)?).await;
     let (heads, has_more) = listed.map_err(|error| fault("list the streams", error))?;

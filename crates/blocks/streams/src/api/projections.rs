@@ -57,6 +57,7 @@ async fn wait(x: &Exchange<'_>, request: Request<'_, AwaitProjection>) -> Result
             ));
         }
     };
+
     let (_, wait) = LongPoll { wait, ..LongPoll::default() }.parse()?;
     let deadline = Deadline::after(&*x.host.world, wait.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX));
     let deadline = deadline.min(x.named_deadline.unwrap_or(deadline));

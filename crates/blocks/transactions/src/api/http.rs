@@ -135,6 +135,7 @@ async fn run(
             "a transaction is named by its id or by an Idempotency-Key, not both",
         ));
     }
+
     let of_key = key.map(|key| digest([key]).iter().map(|byte| format!("{byte:02x}")).collect());
     let id = checked(&id.or(of_key).unwrap_or_else(|| fresh_id(&*x.host.world)))?.to_owned();
     let timeout = timeout.map_or(Some(DEFAULT_TIMEOUT), |text| spellings::duration(&text).ok());
@@ -144,6 +145,7 @@ async fn run(
     if !(1..=PARTICIPANTS_MAX).contains(&participants.len()) {
         return Err(malformed("a transaction has 1 to 32 participants"));
     }
+
     let fingerprint = digest([json::Json::of(&participants).to_string().as_bytes()]);
     let parties = participants
         .into_iter()
@@ -158,6 +160,7 @@ async fn run(
             twice.name
         )));
     }
+
     let proposal = Proposal {
         id: id.clone(),
         fingerprint,
@@ -165,6 +168,7 @@ async fn run(
         timeout,
         trace: x.trace.context.to_string(),
     };
+
     let (entry, how) = match coordinator(x.host)?.run(proposal).await {
         Ok(record) if record.decision() == Decision::Commit => return Ok(Json(record.into())),
         Ok(record) if record.decision() == Decision::Abort => {
@@ -215,6 +219,7 @@ async fn get(
     if let Some((app_id, namespace)) = address.and_then(|address| address.split_once('.')) {
         app = StorageName::new(namespace, app_id);
     }
+
     let record = coordinator.get(&app, checked(&id)?).await.map_err(store_fault)?;
     let identity = coordinator.identity(&app).await.map_err(store_fault)?;
     let lost_after_ms = identity.as_ref().and_then(|identity| identity.lost_after_ms);

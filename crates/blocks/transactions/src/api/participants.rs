@@ -52,6 +52,7 @@ impl HostParticipants {
         if let Some(data) = data {
             content = content.with("data", data.clone());
         }
+
         let trace = Trace::from_event(
             &*host.world,
             Some(&transaction.trace),
@@ -61,10 +62,12 @@ impl HostParticipants {
         let mut headers =
             HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(names::JSON))]);
         headers.insert(names::PHASE, HeaderValue::from_static(verb));
+
         // For an app that requires keys by itself. Each request has its own, since it has to reach the app.
         headers.insert(names::IDEMPOTENCY_KEY, host.world.random().into());
         let call = HttpCall::new(&host, &trace, (&Method::POST, ""), Some(deadline));
         let path = format!("{path}/{verb}");
+
         // A policy's timeout or circuit breaker would keep a participant in doubt.
         let call = if verb == "prepare" { call } else { call.without_policy() };
         let (head, answer) =
@@ -75,6 +78,7 @@ impl HostParticipants {
                 }
                 Err(fault) => return Err(No::Unknown(fault.message().to_owned())),
             };
+
         let answer = body::collect(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();
         let why = format!(
             "{path} answered {} {}",
@@ -107,6 +111,7 @@ impl Participants for HostParticipants {
                     .await
                     .map(|()| String::new());
             }
+
             let database = self
                 .host()
                 .and_then(|host| database(&host, &branch.party.name))

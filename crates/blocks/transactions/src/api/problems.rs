@@ -33,6 +33,7 @@ pub(crate) async fn problems(host: &Host, apps: &Apps) -> Result<Vec<ListedProbl
                 ),
                 None => continue,
             };
+
             let decision = if record.decision() == Decision::Commit { "commit" } else { "abort" };
             let names: Vec<_> = open().map(|party| &*party.name).collect();
             let what = format!(

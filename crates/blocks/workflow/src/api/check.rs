@@ -105,6 +105,7 @@ async fn paths(
             return Err(malformed(&format!("everyInstance is true or false, not {other:.40?}")));
         }
     });
+
     let workflows = find(x.host, query.app_id.get())?;
     let selection = Selection { name: query.name.get(), is_for_rollout: false };
     let next = Box::pin(workflows.scan_open(&selection, query.after.get(), &mut paths)).await;

@@ -53,6 +53,7 @@ async fn start(
         };
         Timestamp::from_str(time).map_err(why)
     });
+
     let start = Start {
         id: request.instance_id,
         name: request.workflow_name,
@@ -123,6 +124,7 @@ async fn raise(x: Call, request: Request<pb::RaiseEventWorkflowRequest>) -> Answ
         let message = "the event has no name";
         return Err(Fault::new(&codes::WORKFLOW_EVENT_UNNAMED, message).into());
     }
+
     let input = event_data(&request.event_data)?;
     let act = async |workflows: Workflows| {
         workflows.raise(&request.instance_id, &request.event_name, input).await

@@ -119,6 +119,7 @@ async fn get(
     let found = workflows.get(&id, Until::Now, true).await.map_err(failed)?;
     let found = found.ok_or_else(|| unknown(&id))?;
     let instance = &found.instance;
+
     // On request only, since it reads the history, and clients poll this route.
     let mut details = WorkflowStatus::default();
     if is_true(&query.waits) {
@@ -135,6 +136,7 @@ async fn get(
         details.tags = instance.tags.clone();
         details.error = instance.error().map(WorkflowFailure::in_full);
     }
+
     Ok(Json(WorkflowStatus {
         id: id.into_owned(),
         workflow_name: instance.name.clone(),
@@ -189,6 +191,7 @@ async fn rerun(
         input: parsed.input.map(|input| Some(input.get().to_owned())),
         child: None,
     };
+
     let started = holder(find(x.host, query.app_id.get())?, &rerun.of).await?.rerun(rerun).await;
     let id = started.map_err(|error| fault(&codes::WORKFLOW_START, &error))?;
     Ok(Json(StartedWorkflow { id }))
@@ -244,6 +247,7 @@ async fn raise(
     const BETWEEN: &str = "/raiseEvent/";
     let [_, id, event] = request.path()?;
     let query = request.query();
+
     // The decoded path is what counts. For `OTHER_POSTS`, all of it is in `id`.
     let path = if event.is_empty() { id } else { format!("{id}{BETWEEN}{event}").into() };
     let Some((id, event)) = path.split_once(BETWEEN).filter(|(_, name)| !name.is_empty()) else {

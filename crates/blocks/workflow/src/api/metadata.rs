@@ -16,6 +16,7 @@ pub(crate) fn add(host: &Host, metadata: &mut pb::GetMetadataResponse) {
     if connected_workers == 0 {
         return;
     }
+
     // Dapr runs workflows as actors of these types, and clients wait for them to be listed. Retention needs no worker here.
     let load = workflows.hub().workers.load();
     let namespace = host.name().namespace();

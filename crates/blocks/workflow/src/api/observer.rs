@@ -119,6 +119,7 @@ impl Telemetry {
                 ("activity", SpanKind::Server, Some(("durabletask.task.task_id", number)))
             }
         };
+
         let version = version.filter(|version| !version.is_empty());
         let mut attributes = vec![
             ("durabletask.type", prefix.trim_start_matches("create_").into()),
@@ -128,6 +129,7 @@ impl Telemetry {
         ];
         attributes.extend(detail);
         attributes.extend(version.map(|version| ("durabletask.task.version", version.into())));
+
         let parts: Vec<&str> = [prefix, name].into_iter().chain(version).collect();
         let took_ms = whole_millis(took);
         self.spans.span(FinishedSpan {
@@ -203,6 +205,7 @@ impl Observer for Telemetry {
         let workflow = &instance.name;
         let limit = self.body_bytes_max;
         metrics::workflow_payload(&self.metrics, workflow, bytes, limit);
+
         let turn =
             Observation::new(EdgeKind::Workflow, ("", workflow), Duration::ZERO, Outcome::Ok);
         self.metrics.observe(&Observation { count: 0, ..turn });
@@ -227,6 +230,7 @@ impl Observer for Telemetry {
             _ => "failed",
         };
         metrics::workflow_ended(&self.metrics, &instance.name, status, took);
+
         let failure = instance.failure.as_ref().map(|failure| &failure.error_message);
         let outage = instance
             .failure
@@ -238,6 +242,7 @@ impl Observer for Telemetry {
             outage.is_some(),
         );
         let parent = instance.parent.as_ref().and_then(|parent| parent.workflow_instance.as_ref());
+
         // An instance is not slow for waiting until the time that it was scheduled for.
         let ran = took
             .min(Duration::from_micros(instance.ended_us.saturating_sub(instance.scheduled_us)));

@@ -89,6 +89,7 @@ pub(super) async fn start_or_signal(
     if start.id.is_empty() {
         start.id = workflows.hub().new_id();
     }
+
     let result = (start.id.clone(), Deadline::after(&*host.world, host.settings.request_timeout));
     let starting = async {
         start_instance(host, request, workflows, (start, raised), receipt).await.map(drop)
@@ -108,6 +109,7 @@ async fn start_instance(
     let began = host.world.mono();
     let trace = start_trace(host, request, start.trace.as_ref());
     start.trace = Some(below(&*host.world, trace.context, trace.state_text().map(str::to_owned)));
+
     let name = start.name.clone();
     let version = start.version.clone();
     let id = start.id.clone();
@@ -119,6 +121,7 @@ async fn start_instance(
             counted(host, &codes::WORKFLOW_RAISE, signalling).await
         }
     };
+
     if trace.context.sampled {
         let span = Span {
             step: Step::Start,
@@ -198,6 +201,7 @@ pub(super) fn properties(found: &Found) -> Result<BTreeMap<String, String>, Faul
         ),
         ("outrigger.workflow.archived", instance.is_archived().then(|| "true".to_owned())),
     ];
+
     let properties =
         properties.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     Ok(properties.collect())

@@ -86,6 +86,7 @@ pub(crate) async fn problems(
         }
         problems.extend(slots.into_iter().flat_map(|slot| slot.items));
     }
+
     problems.extend(recent_failures(snapshot, apps).await?);
     problems.extend(super::queues::problems(workflows, apps).await?);
     Ok(most_urgent(problems))
@@ -137,6 +138,7 @@ impl Search<'_> {
         for (id, due_us) in timers.into_iter().take(INSPECTED_MAX) {
             *instances.entry(id).or_default() |= due_us <= self.now_us;
         }
+
         let mut problems = Vec::new();
         for (id, has_work) in instances {
             match self.instance(&id, has_work).await {
@@ -164,6 +166,7 @@ impl Search<'_> {
         if instance.has_ended() || instance.is_suspended {
             return Ok(None);
         }
+
         let is_request = request.is_some();
         let app = self.engine.app();
         let subject = match &request {
@@ -181,6 +184,7 @@ impl Search<'_> {
                     .about("workflow", id),
             }
         };
+
         if has_work && !self.has_workers {
             let Some(since_us) = self.waiting_since(&keys, &instance).await? else {
                 return Ok(None);
@@ -196,6 +200,7 @@ impl Search<'_> {
             let problem = problem(severity, "workflow-stuck", "is stuck", since_us).cause(cause);
             return Ok((waited_us >= UNSERVED_WARNING_US).then_some(problem));
         }
+
         let (obstacle, events) = match request {
             Some((_, event)) => (None, vec![event]),
             None => self.obstacle(&keys, &instance).await?,
@@ -263,6 +268,7 @@ impl Search<'_> {
         if !may_fail && instance.interruptions.is_empty() && self.hanging(instance).is_none() {
             return Ok((None, Vec::new()));
         }
+
         let mut events = last_events(self.snapshot, keys, RECENT_TURNS).await?;
         // In a fan-out, or in a loop with other steps, the last turns hold only some of the failures.
         let has_failed = events.iter().any(is_failure) || instance.failing.is_some();
@@ -351,6 +357,7 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
         let due = timed(snapshot, engine, slot, now_us + 1, OF_SLOT_MAX).await?;
         instances.extend(due.into_iter().map(|(id, _)| id));
     }
+
     if !instances.is_empty() {
         let mut suspended = with_status(snapshot, engine, OrchestrationStatus::Suspended).await?;
         suspended.retain(|id| instances.remove(id));
@@ -389,6 +396,7 @@ pub(crate) async fn gauges(
     let mut shown = BTreeSet::from_iter(running.into_iter().map(StorageName::from_text));
     shown.extend(stored.iter().map(|engine| engine.app().clone()));
     shown.retain(|app| apps.contains(app));
+
     let mut samples = Vec::new();
     for app in shown {
         let mut value = 0.0;
@@ -398,6 +406,7 @@ pub(crate) async fn gauges(
         }
         samples.push(Sample { gauge: &GAUGES[0], labels: vec![app.into()], value });
     }
+
     for (labels, count) in flow::report::queued_counts(&*snapshot, apps).await? {
         samples.push(Sample { gauge: &GAUGES[1], labels: labels.into(), value: count as f64 });
     }

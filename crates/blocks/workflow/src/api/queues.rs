@@ -141,6 +141,7 @@ impl Workflows {
             .access
             .authorize(Action::Get, workflow.map_or(Subject::All, Subject::Named))
             .await?;
+
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
         let mut is_complete = true;
         let mut found = Vec::new();
@@ -157,9 +158,11 @@ impl Workflows {
             is_complete &= !census.is_cut_short;
             found.extend(census.groups.into_iter().map(|(group, tally)| (engine, group, tally)));
         }
+
         found.sort_by_key(|(.., tally)| Reverse((tally.queued + tally.pending, tally.running)));
         is_complete &= found.len() <= limit;
         found.truncate(limit);
+
         let mut queues = Vec::new();
         for (engine, group, tally) in found {
             let hub = engine.hub();
@@ -172,6 +175,7 @@ impl Workflows {
             } else {
                 (tally.pending > 0).then_some(Hindrance::Worker)
             };
+
             queues.push(WorkflowQueue {
                 workflow_name: group.workflow,
                 key: example.and_then(|record| record.flow?.key).unwrap_or_default(),
@@ -196,6 +200,7 @@ impl Workflows {
         let (Some(standing), Some(group)) = (&record.flow, record.group()) else {
             return Ok(());
         };
+
         let hub = self.hub();
         let flow = hub.flow_of(&record.name).await?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
@@ -210,6 +215,7 @@ impl Workflows {
         if let Hindrance::Concurrency { holder, .. } = hindrance {
             wait.id = Some(holder);
         }
+
         waits.retain(|other| other.kind != Hindrance::Worker.kind());
         waits.insert(0, wait);
         Ok(())

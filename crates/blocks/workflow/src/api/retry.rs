@@ -93,6 +93,7 @@ async fn retry(
         spares_refusals: false,
         if_failed_by_us: body.if_failed_by.as_deref().map(end_of_millisecond).transpose()?,
     };
+
     let retried = match workflows.retry(&id, retry).await {
         Ok(retried) => retried,
         // A request that is made to be repeated must learn that it has had its effect.
@@ -124,9 +125,11 @@ async fn paused_child(workflows: &Workflows, id: &str) -> Option<Fault> {
         };
         names.push(format!("{child:?}{place}"));
     }
+
     if paused.len() > NAMED_MAX {
         names.push(format!("and {} more", paused.len() - NAMED_MAX));
     }
+
     let names = names.join(", ");
     let message = format!(
         "{id:?} is not retried: it has not failed, but waits for child workflows that an error has paused: retry {names}"

@@ -75,6 +75,7 @@ async fn signal(
     let raised = EventRaisedEvent { name: event, input: body.data.map(text) };
     let key = RequestKey::of_http(x)?;
     let id = start_or_signal((x.host, x.trace), &workflows, key, (start, Some(raised))).await?;
+
     // The event is stored, so a failed read must not fail the request.
     let found = record(workflows.space(), workflows.name(), &id).await.ok().flatten();
     let waits_for_retry = found.is_some_and(|instance| instance.has_failed());

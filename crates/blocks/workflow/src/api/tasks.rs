@@ -137,6 +137,7 @@ async fn find_instance(
             Fault::new(&catalogue::TIMEOUT, message)
         })?,
     };
+
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let workflow_state =
         found.map(|found| state(request.instance_id, found, with_payloads)).transpose()?;
@@ -245,6 +246,7 @@ async fn purge(
             None => Err(WorkflowError::Id(0)),
         }
     };
+
     let Findings { items: count, is_complete } =
         counted(&x.host, &codes::WORKFLOW_PURGE, purging).await?;
     Ok(Response::new(pb::PurgeInstancesResponse {
@@ -337,6 +339,7 @@ async fn turn_done(
             done.failure_details = Some(failure);
         }
     }
+
     let instance = response.instance_id.clone();
     if !find(&x.host, None)?.turn_done(response) {
         return Err(unexpected(format_args!("{instance:.200}")));

@@ -32,6 +32,7 @@ pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
         if let (Some(number), None) = (number, took_ms) {
             scheduled.insert(number, (at_us, name.clone().unwrap_or_default()));
         }
+
         let begins_step = number.is_some() && took_ms.is_none();
         let app_id = if begins_step { target_of(&event).cloned() } else { None };
         let at = shown_time(at_us);

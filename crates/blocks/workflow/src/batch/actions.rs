@@ -103,6 +103,7 @@ impl Actions<'_> {
                 Verb::Purge => Box::pin(self.purge(engine, target)).await,
             }
         };
+
         let world = &**engine.hub().world();
         let completed = within(world, Deadline::after(world, COMPLETE_WITHIN), completing).await;
         completed.unwrap_or(Err(StoreFault::Elapsed.into()))

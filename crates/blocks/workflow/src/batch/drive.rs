@@ -99,12 +99,14 @@ impl<'a> Drive<'a> {
             hub.space.write(vec![Write::Delete { key: PLANS.key(&self.key) }]).await?;
             return Ok(false);
         };
+
         if stored.progress.page.is_empty() {
             let messages = self.take_page(&mut stored.progress).await?;
             if !self.save(&mut stored, &messages).await? {
                 return Ok(true);
             }
         }
+
         let page = std::mem::take(&mut stored.progress.page);
         if !page.is_empty() {
             self.act(&page, &mut stored).await?;
@@ -115,6 +117,7 @@ impl<'a> Drive<'a> {
         if stored.progress.has_ended() {
             return Ok(false);
         }
+
         let keys = |target: &Target| {
             Some(Keys::new(actions::engine_of(&self.workflows, target)?.name(), &target.id))
         };
@@ -160,6 +163,7 @@ impl<'a> Drive<'a> {
         };
         progress.is_exhausted = next.is_none();
         progress.cursor = next;
+
         let mut messages = Vec::new();
         let mut notices = Vec::new();
         for Selected { engine, id, instance } in page {
@@ -193,6 +197,7 @@ impl<'a> Drive<'a> {
             acting.push(Box::pin(actions.complete(target, Stamp { revision, index })));
         }
         let results: Vec<_> = stream::iter(acting).buffered(AT_ONCE).collect().await;
+
         // A batch that is being cancelled does not wait for the store to get better.
         let tries_again = stored.progress.state() == State::Running;
         for (target, result) in page.iter().zip(results) {
@@ -224,6 +229,7 @@ impl<'a> Drive<'a> {
             if current.is_none_or(|row| row.revision != *revision) {
                 return Ok(false);
             }
+
             // A purge is how a full store gets room, and any batch has to be able to end there.
             if self.plan.verb() == Verb::Purge || progress.page.is_empty() {
                 tx.making_room();
@@ -232,6 +238,7 @@ impl<'a> Drive<'a> {
             progress.store(&tx, &self.key);
             Ok::<_, TransactError<WorkflowError>>(true)
         };
+
         let (is_saved, committed) = transact(&hub.space, body).await?;
         stored.revision = committed.revision;
         Ok(is_saved)

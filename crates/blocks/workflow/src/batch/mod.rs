@@ -97,6 +97,7 @@ impl Workflows {
         if count.instances == 0 && count.is_complete {
             return Err(BatchError::NoMatch(plan.verb()));
         }
+
         let progress = &Progress {
             verb: plan.verb,
             selection,
@@ -106,6 +107,7 @@ impl Workflows {
             is_total_partial: !count.is_complete,
             ..Progress::default()
         };
+
         let key = &(hub.engine.clone(), id);
         let data = &plan.data.take();
         let plan = &plan;
@@ -121,6 +123,7 @@ impl Workflows {
                 // The caller responds as it did to the earlier request with that key.
                 return Ok(());
             }
+
             // A full store refuses this, even for a purge: no process could take the slot there, so the batch would only wait.
             tx.put(&PLANS, key, plan, None);
             if let Some(data) = data {
@@ -177,6 +180,7 @@ impl Workflows {
                 let allowed = hub.access.authorize(action, Subject::All).await;
                 allowed.map_err(|denied| TransactError::Refused(denied.into()))?;
             }
+
             let mut progress = existing(&tx, key).await?;
             if progress.state() == State::Running {
                 progress.cancel(String::new());

@@ -58,6 +58,7 @@ async fn own(workflows: Workflows, slot: Slot) {
                 drives.push(Box::pin(drive.run(&running)));
             }
         }
+
         running.store(driven.len() as u32, Ordering::Relaxed);
         tokio::select! {
             biased;

@@ -54,6 +54,7 @@ impl Demand {
         }
         let claimed: usize = instance.claims.iter().map(|claim| claim.activities.len()).sum();
         let has_unclaimed = claimed + instance.remote_activities.len() < instance.activities.len();
+
         // After a retry, the turn may have to wait for the retried activities.
         let awaits_turn = instance.needs_turn && instance.gaps().is_empty();
         // Without activities, the mark stands for a message that no turn has taken yet.
@@ -126,6 +127,7 @@ async fn with_children(
     let records =
         snapshot.get_many(&Vec::from_iter(page.iter().map(|keys| keys.record.clone()))).await?;
     drop(snapshot);
+
     let mut children = Vec::new();
     for (keys, record) in page.iter().zip(records) {
         let Some(record) = record else { continue };
@@ -133,6 +135,7 @@ async fn with_children(
         if parent.has_ended() || parent.children.is_empty() || children.len() >= CHILDREN_MAX {
             continue;
         }
+
         let unfinished = |keys, child: Instance| ready(Ok((!child.has_ended()).then_some(keys)));
         let engine = workflows.stored_as(&keys.engine);
         let visiting =
@@ -142,6 +145,7 @@ async fn with_children(
             children.extend(descendants.into_iter().flatten());
         }
     }
+
     children.truncate(CHILDREN_MAX);
     page.append(&mut children);
     Ok(page)

@@ -87,10 +87,12 @@ impl<'a> Selection<'a> {
         if hub.engine.is_code_of(&hub.client) {
             return Ok(());
         }
+
         let mut actions = vec![self.plan.verb().action()];
         if self.plan.is_forced {
             actions.push(Action::Terminate);
         }
+
         for action in actions {
             if let Some(filter) = &self.filter {
                 let subject = filter.name.as_deref().map_or(Subject::All, Subject::Named);
@@ -119,6 +121,7 @@ impl<'a> Selection<'a> {
         if let Some(warning) = Box::pin(workflows.tag_warning(filter)).await? {
             return Err(BatchError::Untagged(warning));
         }
+
         let world = &**workflows.hub().world();
         let deadline = Deadline::after(world, COUNT_WITHIN);
         let mut instances = 0;
@@ -148,6 +151,7 @@ impl<'a> Selection<'a> {
                 count.is_complete = false;
                 break;
             }
+
             let Selected { engine, id, instance } = named(workflows, id).await?;
             engine.hub().access.authorize_for(Action::Get, instance.as_ref()).await?;
             let why = match &instance {
@@ -194,6 +198,7 @@ impl<'a> Selection<'a> {
                 }
             }
         }
+
         let is_spared = |found: &Instance| {
             self.spares_refusals() && found.error().is_some_and(|error| error.is_declined)
         };

@@ -203,6 +203,7 @@ impl Progress {
         if !self.page.is_empty() {
             return;
         }
+
         match self.state() {
             State::Running | State::Cancelling if self.is_exhausted => {
                 // The rest matched at the start, but not when its turn came.

@@ -82,6 +82,7 @@ impl Workflows {
                     return Ok(suspects);
                 }
             }
+
             if after.is_none() {
                 return Ok(suspects);
             }
@@ -107,6 +108,7 @@ impl Workflows {
                 break;
             }
         }
+
         let mut report = Report::default();
         report.add(path, &verdicts);
         Ok(report.findings.first().map(|finding| Suspect { cause: finding.to_string(), ..suspect }))

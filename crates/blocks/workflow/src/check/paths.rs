@@ -85,6 +85,7 @@ impl Paths {
         if at == next {
             self.groups.push(Group::default());
         }
+
         let group = &mut self.groups[at];
         self.bytes += recording.bytes();
         group.instances += instances;
@@ -141,6 +142,7 @@ impl Group {
                 }
             }
         }
+
         let kept: BTreeSet<usize> = extremes.into_values().flatten().map(|(_, at)| at).collect();
         let mut dropped = 0;
         for (at, candidate) in std::mem::take(&mut self.candidates).into_iter().enumerate() {
@@ -195,6 +197,7 @@ impl Profile {
             if let Some(step) = step(&event) {
                 steps.insert(event.event_id, step);
             }
+
             let step = |number: i32| steps.get(&number).copied().unwrap_or_default();
             let outcome = match event.event_type {
                 Some(EventType::WorkflowStarted(turn)) => {
@@ -228,6 +231,7 @@ impl Profile {
             };
             outcomes = outcomes.wrapping_add(outcome);
         }
+
         let version = version.unwrap_or_default();
         let mut path = with_text(with_text(outcomes, &recording.workflow_name), version.name());
         path = version.patches.iter().fold(path, |path, patch| with_text(path, patch));
@@ -333,6 +337,7 @@ mod tests {
             }
             paths.take().into_iter().for_each(|path| all.merge(path).unwrap());
         }
+
         let [path] = &all.take()[..] else { panic!("not one path") };
         let ids = Vec::from_iter(path.samples.iter().map(|sample| sample.id.as_str()));
         assert_eq!(path.instances, 600);

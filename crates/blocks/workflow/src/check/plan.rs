@@ -152,6 +152,7 @@ impl<'a> Plan<'a> {
                 version = turn.version.clone().unwrap_or(version);
                 turn_has_steps = false;
             }
+
             let Some(step) = NumberedStep::stored(event) else { continue };
             match cuts.last_mut() {
                 Some(cut) if turn_has_steps => cut.steps += 1,
@@ -163,11 +164,13 @@ impl<'a> Plan<'a> {
                     is_repetition: false,
                 }),
             }
+
             turn_has_steps = true;
             is_rerun = begins_rerun(event);
             steps.push(step);
         }
         mark_repetitions(&mut cuts, &steps);
+
         // After a turn with steps, the cut before them has shown all. Java's SDK may even complete rightly in the next.
         if !turn_has_steps {
             let steps_before = steps.len();
@@ -187,6 +190,7 @@ impl<'a> Plan<'a> {
             started_us: 1,
             ..Instance::default()
         };
+
         let changed = |reason| self.divergence(cut, DivergenceKind::Changed, reason);
         let refusal = match refusal::of_turn(&record, response, LastWorker::Same) {
             Some(Refusal::Stall(StalledReason::VersionNotAvailable, why)) => {
@@ -195,6 +199,7 @@ impl<'a> Plan<'a> {
             Some(Refusal::Stall(_, why)) => Some(why),
             Some(Refusal::Unknown) | None => None,
         };
+
         // There is no history to contradict. But a failure in the first turn is final, so it is reported unless the app means it.
         let may_end = self.recording.is_new
             && endings(response)
@@ -212,9 +217,11 @@ impl<'a> Plan<'a> {
         // Go's SDK sends its actions in any order, and they are stored like that.
         let mut asked = Vec::from_iter(response.actions.iter().filter_map(NumberedStep::asked));
         asked.sort_by_key(|step| step.number);
+
         // A step that the code asks for now may have been stored only in a later turn, after a rerun or an earlier deploy.
         let mut stored = Vec::from_iter(&self.steps[cut.steps_before..]);
         stored.sort_by_key(|step| step.number);
+
         let is_open_ended = self.is_open_ended && stored.len() == cut.steps;
         let mut matched = 0;
         let mut other = None;
@@ -231,9 +238,11 @@ impl<'a> Plan<'a> {
                 });
             }
         }
+
         if matched >= cut.steps {
             return None;
         }
+
         let next = stored.get(matched)?;
         Some(next.diverges(match other {
             Some(step) => format!("the code asks for {step}"),
@@ -358,6 +367,7 @@ pub(super) mod tests {
                 ..Default::default()
             }),
         };
+
         let mut actions = Vec::new();
         for (word, id) in words.split_whitespace().zip(0..) {
             let workflow_action_type = Some(action(word));

@@ -119,6 +119,7 @@ impl Recording {
         if has_failed && end_of_last_turn(&events)? == 0 {
             return Ok(None);
         }
+
         let recording = Self {
             id: keys.instance.clone(),
             workflow_name: record.name.clone(),

@@ -167,6 +167,7 @@ impl Replay<'_> {
         if recording.is_new {
             new_events.extend(recording.first(usize::MAX));
         }
+
         let request = TurnRequest {
             instance_id: recording.id.clone(),
             // A run of its own, so that no history which a worker has cached is taken for this one, or the reverse.

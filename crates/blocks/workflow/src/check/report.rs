@@ -123,6 +123,7 @@ impl Report {
         }
         self.paths += 1;
         self.replayed += verdicts.len() as u64;
+
         // They are counted where the first sample diverges.
         let mut not_replayed = path.instances.saturating_sub(verdicts.len() as u64);
         let place = |verdict: &Option<Divergence>| {
@@ -139,6 +140,7 @@ impl Report {
                     && finding.was_stalled == sample.is_stalled
                     && finding.has_failed == sample.has_failed
             };
+
             let at = self.findings.iter().position(is_same).unwrap_or(self.findings.len());
             if at == self.findings.len() {
                 self.findings.push(Finding {
@@ -151,6 +153,7 @@ impl Report {
                     ids: Vec::new(),
                 });
             }
+
             let finding = &mut self.findings[at];
             finding.is_upper_bound |= not_replayed > 0 && !is_unanimous;
             finding.instances += 1 + std::mem::take(&mut not_replayed);

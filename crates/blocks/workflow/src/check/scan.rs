@@ -80,6 +80,7 @@ impl Workflows {
                 for keys in &keys {
                     reads.push(Recording::read(&*snapshot, keys));
                 }
+
                 let found = try_join_all(reads).await?;
                 for (record, recording) in found.into_iter().flatten() {
                     bytes += recording.bytes();
@@ -93,6 +94,7 @@ impl Workflows {
                     return Ok(Some(format!("{status}:{last}")));
                 }
             }
+
             if !has_more || listed.is_empty() {
                 status += 1;
                 last.clear();

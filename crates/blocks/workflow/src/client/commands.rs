@@ -53,6 +53,7 @@ impl Workflows {
                 let gone = WorkflowError::NotFound(id.to_owned());
                 return Err(outrigger_keyspace::TransactError::Refused(gone));
             };
+
             let before = instance.held.len();
             for key in keys {
                 if !instance.held.contains(key) {
@@ -62,12 +63,14 @@ impl Workflows {
                     instance.held.push(key.clone());
                 }
             }
+
             for key in &instance.held[before..] {
                 tx.write(Write::Put { key: key.clone(), value: value.clone(), expires_at: None });
             }
             tx.write(put(instance_keys.record.clone(), &instance));
             Ok(None)
         };
+
         let held = commit(&self.hub().space, body).await;
         self.hub().signal(id, Signal::Wake);
         held

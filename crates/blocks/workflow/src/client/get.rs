@@ -97,9 +97,11 @@ impl Workflows {
                 None if !may_appear => return Ok(None),
                 _ => {}
             }
+
             // The wait may take days, and a snapshot keeps old data alive or a database connection busy.
             drop(snapshot);
             let Some(changes) = &mut changes else { return Ok(None) };
+
             let next_range = keys.watch_range(until, status);
             if next_range != range {
                 *changes = space.watch(next_range.clone());

@@ -66,6 +66,7 @@ impl Workflows {
         if order != Order::Id || status.is_some() {
             index_all(self.hub()).await?;
         }
+
         let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
         let IdPage { ids, has_more } = match (order, status) {
             (Order::Id, None) => return Ok(by_id(&*snapshot, engine, after, limit).await?),
@@ -174,6 +175,7 @@ async fn by_status_and_time(
             has_more = if is_newest { first.pop_first() } else { first.pop_last() }.is_some();
         }
     }
+
     let ids = first.into_iter().map(|(_, id)| id);
     let ids = if is_newest { ids.rev().collect() } else { ids.collect() };
     Ok(IdPage { ids, has_more })
@@ -210,6 +212,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
     if marks.iter().any(Option::is_some) {
         return Ok(());
     }
+
     let mut after = None::<String>;
     loop {
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
@@ -218,6 +221,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
         if page.is_empty() && after.is_none() && !hub.ownership.is_member() {
             return Ok(());
         }
+
         for batch in page.chunks(4 * BATCH_SIZE) {
             let body = async |tx: Tx| {
                 tx.relaxed();
@@ -232,6 +236,7 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
             };
             commit(&hub.space, body).await?;
         }
+
         after = page.into_iter().last().map(|(id, _)| id);
         if !has_more {
             let done = [ALL_BY_STATUS, ALL_BY_TIME].map(|table| put(table.key(&prefix), &Mark {}));
@@ -252,6 +257,7 @@ fn merged(pages: [Page; 2], order: Order, max: usize) -> Page {
     if order == Order::Newest {
         all.reverse();
     }
+
     let total = all.len();
     let has_more = left != [None, None];
     let mut page = Vec::new();

@@ -94,6 +94,7 @@ impl Workflows {
             return Err(WorkflowError::Unnamed);
         }
         hub.access.authorize(Action::Schedule, Subject::Named(&start.name)).await?;
+
         let started = pb::ExecutionStartedEvent {
             name: start.name,
             version: start.version,
@@ -107,9 +108,11 @@ impl Workflows {
             tags: start.tags,
             ..pb::ExecutionStartedEvent::default()
         };
+
         let router = TaskRouter { source_app_id: hub.engine.to_text(), ..TaskRouter::default() };
         let event = unnumbered_event(hub.now_us(), EventType::ExecutionStarted(started));
         let event = HistoryEvent { router: Some(router), ..event };
+
         // If a worker has just connected, the slot assignment is imminent: wait for it, to know who runs the first
         // turn.
         let mut assigned = hub.ownership.is_assigned.subscribe();
@@ -121,6 +124,7 @@ impl Workflows {
             // Other processes have all the slots.
             hub.ownership.is_assigned.send_replace(true);
         }
+
         let raised = raised
             .map(|raised| Box::new(unnumbered_event(hub.now_us(), EventType::EventRaised(raised))));
         let (response, created) = oneshot::channel();

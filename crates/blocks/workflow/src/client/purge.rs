@@ -88,6 +88,7 @@ impl Workflows {
             };
             instance = found;
         }
+
         let ended = |keys: Keys, instance: Instance| {
             std::future::ready(match instance.has_ended() {
                 true => Ok(EndedInstance::of(keys, &instance)),
@@ -99,6 +100,7 @@ impl Workflows {
             return remove_alone(self.hub(), id, &instance).await;
         }
         family.extend(visit_descendants(self.hub(), (id, &instance), Action::Purge, ended).await?);
+
         // Children first, so that a purge that fails half way can be repeated.
         family.reverse();
         remove(self.hub(), &family).await
@@ -122,6 +124,7 @@ impl Workflows {
         };
         let world = self.hub().world();
         drop(world.spawn("workflow purge", Box::pin(removing)));
+
         let deadline = Deadline::after(&**world, RESPOND_WITHIN);
         let is_complete = match within(&**world, deadline, &mut done).await {
             Ok(Ok(removed)) => removed.map(|()| true)?,
@@ -152,6 +155,7 @@ impl Workflows {
             for (id, instance) in &links {
                 count.fetch_add(remove_alone(self.hub(), id, instance).await?, Relaxed);
             }
+
             if !more || after.is_none() {
                 return Ok(());
             }
@@ -215,6 +219,7 @@ async fn delete_instance(
     let indexes = keys.index_writes(Some(instance.indexed()), None);
     keys.cleanup_writes(&instance).into_iter().chain(indexes).for_each(|write| tx.write(write));
     tx.write(Write::Delete { key: keys.record.clone() });
+
     // Messages are left to a runner: one may start the next instance with this id.
     if tx.scan(&keys.inbox(), 1, Direction::Forward).await?.entries.is_empty() {
         tx.write(Write::Delete { key: keys.mark() });

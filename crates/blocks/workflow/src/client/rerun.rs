@@ -46,6 +46,7 @@ impl Workflows {
         if let Some(extension) = hub.extension() {
             return Err((extension.refusal)("rerun"));
         }
+
         let id = if rerun.id.is_empty() { hub.new_id() } else { rerun.id.clone() };
         check_id(&id)?;
         rerun.child.as_deref().filter(|child| !child.is_empty()).map_or(Ok(()), check_id)?;
@@ -57,10 +58,12 @@ impl Workflows {
         if !source.has_ended() {
             return Err(WorkflowError::NotEnded(rerun.of));
         }
+
         let events = history::encoded(&*snapshot, &Keys::new(&hub.engine, &rerun.of)).await?;
         let events = events.into_iter().map(HistoryEvent::decode).collect::<Result<Vec<_>, _>>();
         let events = events.map_err(|_| StoreFault::from(Corrupt("not an event of a workflow")))?;
         hub.derive_key(&hub.engine, &mut source, &events).await?;
+
         let run = hub.new_id();
         let context = TurnContext {
             engine: &hub.engine,
@@ -72,11 +75,13 @@ impl Workflows {
         let mut turn = copy(&context, &source, &events[..=rerun.position(&events)?], &rerun, &run);
         hub.documents.derive_tags(&mut turn.record, &turn.events);
         turn.record.summarize(&turn.events);
+
         let keys = Keys::new(&hub.engine, &id);
         let body = async |tx: Tx| {
             if tx.get_raw(&keys.record).await?.is_some() {
                 return Err(TransactError::Refused(WorkflowError::Exists(id.clone())));
             }
+
             let events = turn.events.iter().map(|event| event.encode_to_vec().into()).collect();
             tx.write(put(keys.batch(0), &Batch { events }));
             tx.write(put(keys.record.clone(), &turn.record));
@@ -87,6 +92,7 @@ impl Workflows {
                 to.enqueue_writes(message).into_iter().for_each(|write| tx.write(write));
                 tx.write(to.notice_write());
             }
+
             for timer in &turn.record.timers {
                 tx.write(put(keys.timer(*timer), &Timer::default()));
             }
@@ -154,6 +160,7 @@ fn copy(
         }
     }
     turn.record.replacement = replacement(source, kept, &turn.events);
+
     let origin = Some(pb::RerunParentInstanceInfo { instance_id: rerun.of.clone() });
     match turn.events.last_mut().and_then(|event| event.event_type.as_mut()) {
         Some(EventType::TaskScheduled(task)) => task.rerun_parent_instance_info = origin,
@@ -163,12 +170,14 @@ fn copy(
         }
         _ => {}
     }
+
     // The activities that run again begin now.
     for event in
         turn.events.iter_mut().filter(|event| turn.record.activities.contains(&event.event_id))
     {
         event.timestamp = Some(timestamp(context.now_us));
     }
+
     let waits = |event: &&HistoryEvent| turn.record.activities.contains(&event.event_id);
     for scheduled in turn.events.iter().filter(waits) {
         if let Some(EventType::TaskScheduled(_)) = scheduled.event_type

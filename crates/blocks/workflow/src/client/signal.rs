@@ -50,10 +50,12 @@ impl Workflows {
         if let Some(extension) = engine.hub().extension() {
             extension.check_event_name(&raised.name)?;
         }
+
         // Both are needed either way, so that the response does not depend on a race.
         for action in [Action::Schedule, Action::Raise] {
             engine.hub().access.authorize(action, Subject::Named(&start.name)).await?;
         }
+
         for _ in 0..ROUNDS_MAX {
             if engine.raise_if_wanted(&start, &raised, receipt.as_ref()).await? {
                 return Ok(start.id);
@@ -93,6 +95,7 @@ impl Workflows {
             {
                 return Err(taken());
             }
+
             // The write also fails the commit of a turn in flight, which does not know yet that it must look for this event.
             if !std::mem::replace(&mut record.takes_signals, true) {
                 tx.write(put(keys.record.clone(), &record));

@@ -112,6 +112,7 @@ impl Workflows {
             if instance.has_ended() || instance.is_suspended {
                 continue;
             }
+
             let is_ours =
                 self.hub().ownership.slot(keys.slot).is_some() || self.hub().is_offered(&id);
             let why = if has_work && !has_workers {
@@ -145,6 +146,7 @@ impl Workflows {
         if !has_unclaimed(instance) && instance.children.is_empty() {
             return Ok(None);
         }
+
         let apps = self.waits(id).await?.into_iter().filter_map(|Wait { what, .. }| match what {
             Awaited::Activity { app, .. } | Awaited::Child { app, .. } => app,
             _ => None,
@@ -183,6 +185,7 @@ async fn active_instances(
             let (_, _, instance) = MARKS.decode_key(&entry.key)?;
             active.insert(instance, true);
         }
+
         for entry in timers.entries {
             let (_, _, due_us, instance, number) = TIMERS.decode_key(&entry.key)?;
             if number != PURGE_TIMER {
@@ -190,6 +193,7 @@ async fn active_instances(
             }
         }
     }
+
     let running = listed(OrchestrationStatus::Running).unwrap_or_default();
     let running = BY_STATUS.range(&(engine.clone(), running));
     let max = INSPECTED_MAX * SLOTS as usize;
@@ -266,6 +270,7 @@ pub(crate) fn failing(events: &[HistoryEvent]) -> Option<Obstacle> {
             _ => {}
         }
     }
+
     let still = failures
         .into_iter()
         .filter(|(_, failures)| failures.is_retried && failures.times >= FAILURES_MIN);

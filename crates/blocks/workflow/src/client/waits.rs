@@ -107,6 +107,7 @@ impl OpenWaits {
                 self.failures.insert(call, failures);
             }
         }
+
         let app = event.router.and_then(|router| router.target_app_id).map(EngineName::from_text);
         let what = match event.event_type {
             Some(EventType::TaskScheduled(task)) => {
@@ -172,6 +173,7 @@ impl Workflows {
         let mut open = OpenWaits::default();
         let now_us = self.hub().now_us();
         history::for_each(&*snapshot, &keys, |event| open.apply(event)).await?;
+
         let is_fresh = record.is_new || record.needs_turn || record.is_stalled;
         let due = record.timers.iter().filter(|timer| timer.fires_by(now_us));
         let mut turn_since =
@@ -184,6 +186,7 @@ impl Workflows {
                 open.apply(event);
             }
         }
+
         let start =
             record.timers.iter().find(|timer| timer.number == START_TIMER && timer.due_us > now_us);
         let first = match (start, turn_since) {
@@ -196,6 +199,7 @@ impl Workflows {
             }
             (None, None) => None,
         };
+
         let mut waits = Vec::from_iter(first.map(|(what, since_us)| Wait { what, since_us }));
         for (number, mut wait) in open.waits.into_iter().take(WAITS_MAX - waits.len()) {
             if let Awaited::Activity { attempt, .. } = &mut wait.what {

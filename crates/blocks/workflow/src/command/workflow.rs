@@ -167,6 +167,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
                 input: input.as_deref(),
                 ..RerunBody::default()
             };
+
             let client = client_args.runtime.client(&context)?;
             let call = RerunWorkflow::call(&client, [COMPONENT, &id]).json(&body);
             print_started(client_args.output.format(), &call.send(&what(&id)).await?);

@@ -31,6 +31,7 @@ impl Entry {
         if record.has_ended() {
             return None;
         }
+
         let standing = record.flow.as_ref()?;
         let group = record.group()?;
         let (engine, id) = keys.pair();
@@ -73,6 +74,7 @@ impl Flows {
         if old == new {
             return writes;
         }
+
         let was_pending = matches!(&old, Some(Entry::Placed { place, .. }) if place.is_pending);
         let was_queued = matches!(&old, Some(Entry::Queued { .. }));
         let group = after.group();
@@ -80,6 +82,7 @@ impl Flows {
             group.as_ref().is_some_and(|group| self.lacks(&group.workflow, has_limit))
         };
         writes.extend(old.map(|old| Write::Delete { key: old.key().clone() }));
+
         let concerns_gate = match new {
             Some(Entry::Placed { key, place }) => {
                 writes.push(put(key, &place));

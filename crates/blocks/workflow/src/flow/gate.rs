@@ -126,6 +126,7 @@ impl Gates {
                 outcome = result;
             }
         }
+
         let timers = &timers;
         let delete = |tx: Tx| async move {
             // If this deletion is lost, the groups are merely looked at again.
@@ -177,6 +178,7 @@ impl Gates {
             let places = occupancy(&*snapshot, &self.engine, group, limit).await;
             free = limit - places.map_err(TransactError::Refused)?.count;
         }
+
         let now_us = self.world().wall_us();
         let mut room = free.min(BATCH_SIZE);
         let mut window = stored.clone();
@@ -186,6 +188,7 @@ impl Gates {
             counting.await.map_err(TransactError::Refused)?;
             room = room.min(room_beside_pending(&window, rate));
         }
+
         let mut queued = Vec::new();
         if free > 0 {
             // One more than there is room for, to tell whether any are left.
@@ -196,6 +199,7 @@ impl Gates {
         if queued.is_empty() && stored.pending.is_empty() {
             return Ok(());
         }
+
         let admissions = self.pass(tx, &queued[..queued.len().min(room as usize)], now_us).await?;
         let has_free_place = admissions.admitted.len() < free as usize;
         let mut next_us = Some(AT_ONCE);
@@ -212,6 +216,7 @@ impl Gates {
             // This counts as a change of the key too.
             tx.delete(&WINDOWS, &prefix);
         }
+
         let has_more =
             admissions.removed < queued.len() && has_free_place && !admissions.is_held_up;
         if has_more && let Some(next_us) = next_us {
@@ -280,6 +285,7 @@ impl Gates {
             waited_us = now_us.saturating_sub(standing.since_us);
             standing.reach(Stage::Admitted, now_us);
         }
+
         let mut writes = self.flows.writes(keys, Some(queued), &record);
         // Only a retried or rerun instance has timers here. Its steps must not time out for having been queued.
         writes.extend(queued.timers.iter().map(|timer| Write::Delete { key: keys.timer(*timer) }));

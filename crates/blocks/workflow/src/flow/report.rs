@@ -117,6 +117,7 @@ impl Census {
             None => table.range(&(engine.clone(),)),
         };
         let page = Limit { rows: PAGE_ROWS.min(effort.rows_of_group), ..Limit::NONE };
+
         // The group of the last row, and how many of its rows have been read.
         let mut current = Group::new("", 0);
         let mut of_current = 0;
@@ -135,6 +136,7 @@ impl Census {
                     count(self.groups.entry(current.clone()).or_default(), row);
                 }
             }
+
             if !scan.has_more() {
                 return Ok(());
             }
@@ -179,6 +181,7 @@ impl Hindrance {
                 return Ok(Self::Concurrency { holder, since_us: places.newest_us });
             }
         }
+
         if let Some(rate) = flow.and_then(|flow| flow.rate)
             && let Some(value) = snapshot.get(&WINDOWS.key(&group.of(engine))).await?
         {
@@ -225,6 +228,7 @@ pub(crate) async fn due_gates(
     if Scan::new(snapshot, &GATES, all).limit(one).next().await?.is_none() {
         return Ok(0);
     }
+
     let mut count = 0;
     for slot in 0..SLOTS {
         let at = |time_us: u64| GATES.start_with(&(engine.clone(), slot, time_us));

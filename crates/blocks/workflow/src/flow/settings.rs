@@ -127,6 +127,7 @@ impl Flows {
                 Some(_) => {}
             }
         }
+
         for (workflow, rule) in unstored {
             writes.push(put(SETTINGS.key(&(engine.clone(), workflow)), &settings(&rule)));
         }

@@ -33,6 +33,7 @@ impl Standing {
         if !key.is_empty() {
             self.lane.key = self.key_hash;
         }
+
         let priority = text(&flow.priority).and_then(|text| text.trim().parse::<f64>().ok());
         if let Some(priority) = priority {
             self.lane.priority = priority as i32;
@@ -76,6 +77,7 @@ impl Instance {
             standing.derive(flow, input);
             standing.first_name.clone_from(&rule.first_name);
         }
+
         let Some(arrival_us) = arrival_us else { return standing };
         let group = standing.group(&self.name);
         // A rerun has the standing of its source, but no parent.

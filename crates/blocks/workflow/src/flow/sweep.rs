@@ -91,6 +91,7 @@ async fn free_if_abandoned(tx: &Tx, place: &Placed) -> Attempt<()> {
     if entry.is_some_and(|entry| *entry.key() == place.stored_key) {
         return Ok(());
     }
+
     // Usually the instance has ended since the place was read.
     if tx.get_raw(&place.stored_key).await?.is_some() {
         tx.write(Write::Delete { key: place.stored_key.clone() });

@@ -144,6 +144,7 @@ impl Access {
         if is_first || is_changed {
             self.local.send_replace(Some(LocalPolicy { id, policy }));
         }
+
         if is_first {
             let keeping = keep_published(Arc::clone(self), stop.clone());
             drop(world.spawn("workflow access", Box::pin(keeping)));
@@ -174,9 +175,11 @@ impl Access {
         if *is_retired {
             return Ok(false);
         }
+
         let local = self.local.borrow().clone();
         let Some(LocalPolicy { id, policy }) = local else { return Ok(false) };
         *is_retired = retires;
+
         let now_ms = self.space.now().0;
         let key = POLICIES.key(&(self.engine.app().clone(), id));
         let (stale, live): (Vec<_>, Vec<_>) =
@@ -191,6 +194,7 @@ impl Access {
             let renewed_ms = if retires { 0 } else { now_ms };
             writes.push(put(key, &Policy { grants: policy.grants.clone(), renewed_ms }));
         }
+
         if !writes.is_empty() {
             self.space.write_making_room(writes).await?;
         }
@@ -234,6 +238,7 @@ impl Access {
         if caller == app {
             return Ok(());
         }
+
         let lacks = match self.decide(caller, app, action, subject).await? {
             Some(false) => "",
             None if self.needs_grant && action.is_of_owner() => {
@@ -244,6 +249,7 @@ impl Access {
         let caller_id = caller.name().id();
         let app_id = app.name().id();
         let operation = action.operation();
+
         // The workflow's name is left out: the caller may not be allowed to know it.
         let what = if matches!(subject, Subject::All) { "all workflows" } else { "this workflow" };
         let denied = format!("{app_id} does not allow {caller_id} to {operation} {what}{lacks}");
@@ -289,12 +295,14 @@ impl Access {
             EventType::ExecutionStarted(start) => &start.name,
             _ => name,
         };
+
         // A workflow can name the engine of an extension as its target. The policy of the app covers that too.
         let decided = self.decide(caller, app, action, Subject::Named(name)).await?;
         let Some(is_allowed) = decided else { return Ok(true) };
         if let Some(observer) = observer {
             observer.access_decided(id_of(caller), action, is_allowed);
         }
+
         if !is_allowed {
             let app = self.engine.as_str();
             let operation = action.operation();

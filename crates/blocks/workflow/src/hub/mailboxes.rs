@@ -73,6 +73,7 @@ impl Mailboxes {
                 Err(refused) => signal = refused.0,
             }
         }
+
         let (sender, mailbox) = channel();
         // Cannot fail: the receiver is still in scope.
         drop(sender.send(signal));

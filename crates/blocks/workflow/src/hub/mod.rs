@@ -140,6 +140,7 @@ impl Hub {
             lease,
             stop.clone(),
         );
+
         Self {
             vault,
             engine: engine.clone(),

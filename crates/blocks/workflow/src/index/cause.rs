@@ -149,6 +149,7 @@ pub(super) fn diagnose(
     if let Some((_, Some(input))) = step {
         data.add_json(input);
     }
+
     for event in history {
         if let Some(EventType::ExecutionStarted(started)) = &event.event_type {
             data.add_json(started.input.as_deref().unwrap_or_default());
@@ -167,6 +168,7 @@ pub(super) fn diagnose(
             Data::default().pattern(&place(details.stack_trace.as_deref().unwrap_or_default()));
         format!("{}\n{}\n{place}", details.error_type, data.pattern(message))
     };
+
     let [of_step_print, own_print] =
         [of_step, own_failure].map(|details| details.map(fingerprint).unwrap_or_default());
     let step = waiting_at.or(step.map(|(name, _)| name));

@@ -95,6 +95,7 @@ impl Filter {
                 .as_deref()
                 .is_some_and(|status| unquoted(status) == unquoted(wanted))
         };
+
         (self.status.is_empty() || self.status.contains(&instance.status()))
             && self.name.as_ref().is_none_or(|name| *name == instance.name)
             && self.tags.iter().all(|(name, value)| instance.tags.get(name) == Some(value))

@@ -56,6 +56,7 @@ impl Instance {
         if self.events as usize == events.len() {
             self.summary.get_or_insert_default();
         }
+
         let Some(summary) = &mut self.summary else { return false };
         let claimed = self.claims.iter().flat_map(|claim| &claim.activities);
         summary.apply(events, &claimed.copied().collect());

@@ -84,6 +84,7 @@ impl Terms {
         if is_exceptional(state) {
             terms.extend(terms.clone().into_iter().map(|label| combined(label, state)));
         }
+
         let mut is_busy = false;
         for wait in instance.awaited() {
             if wait.kind() == WaitKind::Direct && state == OrchestrationStatus::Running {
@@ -92,6 +93,7 @@ impl Terms {
                 terms.push(awaited(wait.name));
             }
         }
+
         terms.push(if is_busy { busy() } else { status(state) });
         if state == OrchestrationStatus::Running && instance.failure.is_some() {
             terms.push(running_with_error());
@@ -102,6 +104,7 @@ impl Terms {
         }
         terms.sort_unstable();
         terms.dedup();
+
         let failure = instance
             .error()
             .filter(|error| state == OrchestrationStatus::Failed && !error.is_declined);
@@ -147,6 +150,7 @@ impl Filter {
                 |label| self.status.iter().map(|state| combined(label, *state)).collect();
             conditions.extend(labels.into_iter().map(with_each));
         }
+
         let single = [
             self.custom_status.as_deref().map(custom_status),
             self.error.as_deref().map(error_type),
@@ -159,6 +163,7 @@ impl Filter {
             None if self.waiting_since.is_some() => conditions.push(with_status(&OPEN)),
             None => {}
         }
+
         if self.reads_errors() {
             conditions.push([with_status(&WITH_ERRORS), vec![running_with_error()]].concat());
         }

@@ -52,6 +52,7 @@ fn workers_changed(workflows: &Workflows) {
     let hub = workflows.hub();
     let ownership = &hub.ownership;
     ownership.note_worker_change();
+
     let mut is_member = ownership.is_member.lock();
     if hub.workers.count() > 0 && !std::mem::replace(&mut *is_member, true) {
         ownership.is_assigned.send_replace(false);
@@ -96,10 +97,12 @@ async fn take_part(hub: &Arc<Hub>) {
             }
             continue;
         }
+
         is_assigned.send_replace(true);
         if hub.workers.count() == 0 && hub.is_idle() {
             return;
         }
+
         let mut workers = hub.ownership.worker_changes();
         let pause = Deadline::after(&**hub.world(), WORKERLESS_GRACE);
         let waiting = within(&**hub.world(), pause, workers.changed());
@@ -121,6 +124,7 @@ async fn own_slots(hub: &Arc<Hub>) {
                 () = slots.until_needed() => {}
             }
         }
+
         let stop = async {
             tokio::select! {
                 biased;

@@ -41,10 +41,12 @@ pub(super) async fn follow_offers(hub: &Arc<Hub>) {
                 hub.wake_in_turn(instance).await;
             }
         }
+
         if is_due {
             retry = Deadline::after(world, RETRY_INTERVAL);
         }
         world.sleep(PAUSE_PER_OFFER * rows.len() as u32).await;
+
         let changed = async {
             tokio::select! {
                 biased;

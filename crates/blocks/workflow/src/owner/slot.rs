@@ -35,6 +35,7 @@ pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
             Box::pin(gates.run(&slot)),
         )
     };
+
     tokio::select! {
         biased;
         () = slot.draining.cancelled() => {}
@@ -61,6 +62,7 @@ async fn follow_marks(hub: &Arc<Hub>, slot: &Slot) {
                 None
             };
             marks.into_iter().for_each(|mark| marked.push(mark.value, mark.key.2));
+
             // Reading marks is much faster than waking, so the backlog of one key hardly delays the instances of another.
             if left.is_some() && !hub.documents.flows.is_empty() && marked.len() < ORDERED_MAX {
                 continue;
@@ -140,6 +142,7 @@ async fn delete_notices(
         }
         Ok::<_, TransactError<StoreFault>>(is_owned)
     };
+
     let deadline = Deadline::after(&**hub.world(), REQUEST_TIMEOUT);
     let deleted = hub.space.transact(deadline, delete).await;
     Ok(deleted.map_err(TransactError::into_error)?.0)

@@ -129,6 +129,7 @@ impl Summary {
         if self.waits.len() == WAITS_MAX {
             self.waits.remove(0);
         }
+
         self.waits.push(Waiting {
             name,
             since_us: time_of(event),

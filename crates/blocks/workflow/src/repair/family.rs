@@ -39,6 +39,7 @@ pub(super) async fn retry(
     if retry.if_failed_by_us.is_some_and(|by_us| target.record.failed_or_retried_us() > by_us) {
         return Err(RetryError::Outdated);
     }
+
     let plan = plan_for(&target, retry.from)?;
     if retry.result.is_some() && retry.from.is_none() {
         // A result is meant for the step that the instance's error shows, and by which a filter has selected it.
@@ -47,6 +48,7 @@ pub(super) async fn retry(
             return Err(RetryError::ResultWithoutStep);
         }
     }
+
     let mut family = vec![target.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
     if !retry.is_alone {
         add_ancestors(hub, target, retry, &mut family).await?;
@@ -54,6 +56,7 @@ pub(super) async fn retry(
     if !add_descendants(hub, retry, &mut family).await? || !store(hub, &family).await? {
         return Ok(None);
     }
+
     let dropped_events =
         family.iter().map(|reopened| reopened.dropped_events).fold(0, u32::saturating_add);
     let mut family = family.into_iter();
@@ -106,6 +109,7 @@ async fn add_ancestors(
             _ if parent.record.has_ended() => None,
             _ => parent.past.plan_waiting(origin.number),
         };
+
         let plan = plan.filter(|plan| !was_told || plan.again.contains(&origin.number));
         let reopened = parent.reopen(hub, &plan.ok_or_else(moved_on)?, retry, None).await;
         add(family, reopened.map_err(of_parent)?)?;

@@ -56,6 +56,7 @@ impl Past {
             self.final_failures(cut).partition(|(_, step)| self.next_after(step, cut).is_none());
         let is_quoted =
             |step: &Step| self.error_of(step).is_some_and(|step_error| quotes(error, step_error));
+
         // Java's error for a fan-out only counts the failures.
         let blames_some_step = error.error_type.contains("TaskFailed");
         let is_last_cause = |step: &Step| step.began >= latest && is_quoted(step);
@@ -70,6 +71,7 @@ impl Past {
                 return Err(RetryError::Handled { failed, next: describe(&self.events[next]) });
             }
         }
+
         // Code may raise an error of its own for that of a step.
         let may_be_cause = |step: &Step| {
             let was_seen = self.end.is_none() || step.outcome < self.end;
@@ -87,6 +89,7 @@ impl Past {
         let steps = &self.steps.by_number;
         let attempt = i32::try_from(from).ok().filter(|number| steps.contains_key(number));
         let attempt = attempt.ok_or(RetryError::NoStep(from))?;
+
         // Each attempt has a number of its own, and any of them means the step.
         let chosen = self.steps.last_attempt(attempt);
         let step = &steps[&chosen];

@@ -71,6 +71,7 @@ impl StoredInstance {
         if record.has_ended() {
             hub.derive_key(&keys.engine, &mut record, &events).await?;
         }
+
         let mut condition = Condition { revision: value.revision, seen: Stamp::default() };
         let mut inbox = Vec::new();
         for row in Scan::new(&*snapshot, &INBOX, keys.inbox()).rows().await? {
@@ -101,6 +102,7 @@ impl StoredInstance {
         if self.record.has_failed_in_backup() && !retry.is_after_restore {
             return Err(RetryError::Restored);
         }
+
         let mut edit = Edit::new(self, plan, hub);
         let recipient = result.map(|_| self.past.recipient(plan)).transpose()?;
         for (&number, step) in &self.past.steps.by_number {
@@ -109,10 +111,12 @@ impl StoredInstance {
             if is_running && (step.position >= plan.cut || is_again) {
                 return Err(RetryError::StillRunning(self.past.describe(number)));
             }
+
             let is_refusal = self.past.error_of(step).is_some_and(is_declined);
             if is_again && is_refusal && retry.spares_refusals {
                 return Err(RetryError::Declined(self.past.describe(number)));
             }
+
             if step.position >= plan.cut {
                 edit.discard(step);
             } else if step.kind == Kind::Timer {
@@ -128,6 +132,7 @@ impl StoredInstance {
                 }
             }
         }
+
         // By choosing one of those steps, an operator accepts that all of them start anew.
         let is_accepted = plan.chosen.is_some_and(|chosen| {
             edit.unknown.contains(&chosen) || self.past.steps.by_number[&chosen].outcome.is_none()
@@ -199,6 +204,7 @@ impl<'a> Edit<'a> {
         record.remote_activities.clear();
         record.children.clear();
         record.timers.clear();
+
         let events = stored.past.events[..plan.cut].to_vec();
         let moves = events.iter().enumerate().filter_map(|(at, event)| match &event.event_type {
             Some(EventType::ExecutionResumed(resumed)) => Some((at, moved_by(resumed)?)),
@@ -282,6 +288,7 @@ impl<'a> Edit<'a> {
             self.restart_activity(number, step, has_succeeded);
             return Ok(());
         }
+
         // A child that was retried alone has reported its result. Its own record may be purged, or encrypted with another key.
         if step.has_failed
             && let Some(at) = step.later_outcome
@@ -291,6 +298,7 @@ impl<'a> Edit<'a> {
             self.give_result(number, step, done.result.clone());
             return Ok(());
         }
+
         let child = self.stored.child(step).await?;
         // A child that has succeeded is wanted once more.
         let unfinished = if has_succeeded { None } else { child };
@@ -321,6 +329,7 @@ impl<'a> Edit<'a> {
             let used = std::mem::replace(&mut task.task_execution_id, self.hub.new_id());
             record.replace_execution_id(used, &task.task_execution_id);
         }
+
         if target_of(event).is_some() {
             self.unsent.push(number);
         }
@@ -339,6 +348,7 @@ impl<'a> Edit<'a> {
         if step.outcome.is_some_and(|at| at < self.plan.cut) && !is_chosen {
             return;
         }
+
         let past = &self.stored.past;
         let record = &self.stored.record;
         let stopped_us = match past.events[..past.stored].get(self.plan.cut) {
@@ -351,6 +361,7 @@ impl<'a> Edit<'a> {
         let Some(asked_us) = due(timer.fire_at.as_ref()) else { return };
         let moves = self.moves.range(step.position..);
         let shown_us = moves.fold(asked_us, |due_us, (_, by_us)| moved(due_us, *by_us));
+
         // A wait in the queue of a flow moves a timer only in the record.
         let pending = record.timers.iter().find(|timer| timer.number == number.cast_unsigned());
         let due_us = pending.map_or(shown_us, |timer| timer.due_us);
@@ -361,6 +372,7 @@ impl<'a> Edit<'a> {
         } else {
             due_us.saturating_add(self.now_us.saturating_sub(stopped_us))
         };
+
         // What an instance waits for is read from its history.
         timer.fire_at = Some(timestamp(asked_us.saturating_add(new_us).saturating_sub(shown_us)));
         self.turn
@@ -433,11 +445,13 @@ impl<'a> Edit<'a> {
                 (_, Some(EventType::EventRaised(_))) => true,
                 _ => is_awaited,
             };
+
             if is_action(event) {
                 self.notes.push(
                     Note::Discarded { step: past.describe_with_outcome(event) }.at(time_of(event)),
                 );
             }
+
             if is_delivered {
                 let waiting = position.checked_sub(past.stored).map(|at| inbox[at].1.clone());
                 messages.push(waiting.unwrap_or_else(|| message_for(record, event)));
@@ -455,6 +469,7 @@ impl<'a> Edit<'a> {
         gaps.extend(before.gaps().iter().filter(is_waiting));
         let mut unsent = std::mem::take(&mut self.unsent);
         unsent.extend(before.unsent().iter().filter(is_waiting));
+
         // Later than the time in the request, so that a repetition is known for one even if the clock has stood still.
         let retried_us = self.now_us.max(retry.if_failed_by_us.unwrap_or(0).saturating_add(1));
         let retries = before.retries().saturating_add(1);
@@ -469,6 +484,7 @@ impl<'a> Edit<'a> {
         if record.is_new && record.run == record.first_run {
             record.started_us = 0;
         }
+
         record.updated_us = self.now_us;
         record.ended_us = 0;
         record.output = None;
@@ -478,6 +494,7 @@ impl<'a> Edit<'a> {
         record.withdraw(TURN);
         record.needs_turn = true;
         record.replacement.take_if(|step| step.position as usize >= self.plan.cut);
+
         // The turns that are taken back may have applied patches.
         let version = events.iter().rev().find_map(|event| match &event.event_type {
             Some(EventType::WorkflowStarted(started)) => started.version.clone(),
@@ -495,6 +512,7 @@ impl<'a> Edit<'a> {
         let gaps = self.edit_history();
         let mut messages = self.sort_rest();
         self.revive(retry, gaps);
+
         let again = self
             .plan
             .again
@@ -522,6 +540,7 @@ impl<'a> Edit<'a> {
         }
         events.append(&mut self.notes);
         messages.extend(self.results.iter().map(|event| message_for(before, event)));
+
         let mut writes = self.writes;
         writes.extend(history_writes(keys, &mut record, &events));
         writes.extend(inbox.iter().map(|(key, _)| Write::Delete { key: key.clone() }));

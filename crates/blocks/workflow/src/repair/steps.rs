@@ -62,6 +62,7 @@ impl Steps {
                 }
                 step.outcome = Some(position);
                 step.has_failed = failure.is_some();
+
                 let start = &events[step.position];
                 if step.has_failed
                     && let Some(call) = call_of(start)
@@ -74,6 +75,7 @@ impl Steps {
             if !is_action(event) {
                 continue;
             }
+
             let mut began = position;
             let is_retry = match &event.event_type {
                 Some(EventType::TimerCreated(timer)) if timer.origin.is_none() => {
@@ -92,6 +94,7 @@ impl Steps {
             if !is_retry {
                 steps.advances.push(position);
             }
+
             if let Some(kind) = kind_of(event) {
                 let step = Step {
                     kind,

@@ -31,6 +31,7 @@ impl Runner {
         if self.are_activities_settled {
             return Ok(None);
         }
+
         let record = self.record().filter(|record| !record.activities.is_empty());
         let Some(mut record) = record.cloned() else { return Ok(None) };
         let mut commit = Commit::default();
@@ -39,6 +40,7 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         self.add_claims(&mut record, &taken, &mut commit);
+
         let is_same =
             |other: &Instance| other.claims == record.claims && other.offers == record.offers;
         if self.record().is_some_and(is_same) && commit.started.is_empty() {
@@ -73,6 +75,7 @@ impl Runner {
         if record.activities.is_empty() {
             return HashSet::new();
         }
+
         let hub = &self.hub;
         let id = &self.keys.instance;
         let new = self.inbox.events.iter().chain(&self.results).filter(|new| new.run == record.run);
@@ -94,6 +97,7 @@ impl Runner {
                 // That process may have stored results before it left.
                 commit.has_read_inbox = true;
             }
+
             for number in lost.into_iter().filter(|number| !self.given_back.contains(number)) {
                 *record.interruptions.entry(number).or_default() += 1;
             }
@@ -144,6 +148,7 @@ impl Runner {
         events.scheduled.retain(|number, _| pending.contains(number));
         let served: BTreeSet<Class> =
             self.tickets.iter().map(|ticket| ticket.class.clone()).collect();
+
         // For each class that has to queue, how many more of its activities are offered.
         let mut queued = BTreeMap::new();
         for (number, scheduled) in &events.scheduled {
@@ -151,12 +156,14 @@ impl Runner {
             {
                 continue;
             }
+
             let class = Class::new(Kind::Activity, &scheduled.name, scheduled.bytes);
             let is_declined =
                 record.offer(*number).is_some_and(|offer| self.hub.ownership.has_declined(offer));
             if is_declined && !self.retries && !served.contains(&class) {
                 continue;
             }
+
             if !queued.contains_key(&class)
                 && let Some(ticket) =
                     self.ticket(class.clone(), scheduled.bytes, served.contains(&class))
@@ -165,6 +172,7 @@ impl Runner {
                 commit.started.push((scheduled.at, ticket));
                 continue;
             }
+
             let at_first = |class: &Class| if self.overflows(class) { OFFERS_MAX } else { 0 };
             let left = queued.entry(class).or_insert_with_key(at_first);
             if *left > 0 && record.offer(*number).is_none() {
@@ -172,6 +180,7 @@ impl Runner {
             }
             *left = left.saturating_sub(1);
         }
+
         if let Some(loaded) = &mut self.loaded {
             loaded.events = Some(events);
         }

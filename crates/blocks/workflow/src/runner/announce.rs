@@ -18,6 +18,7 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         return Vec::new();
     }
     hub.documents.add_destination(record);
+
     let Some(destination) = &record.destination else { return Vec::new() };
     let started = Instance {
         name: record.name.clone(),
@@ -28,6 +29,7 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         destination: Some(destination.clone()),
         ..Instance::default()
     };
+
     let ended = record.has_ended().then(|| Instance {
         state: record.state,
         ended_us: record.ended_us,
@@ -38,6 +40,7 @@ pub(super) fn announce(hub: &Hub, id: &str, record: &mut Instance, is_first: boo
         }),
         ..started.clone()
     });
+
     let write = |instance| Write::PutStamped {
         prefix: ANNOUNCEMENTS.start_with(&(hub.engine.app().clone(),)),
         suffix: Bytes::new(),

@@ -56,6 +56,7 @@ pub(super) fn start_activity(
         let waited = scheduled_at.map_or(0, |at| hub.now_us().saturating_sub(micros(&at)));
         observer.activity_started(&mut request, Duration::from_micros(waited));
     }
+
     let input = request.input.take();
     let propagated_history = request.propagated_history.take();
     let whole = pb::ActivityRequest { input, propagated_history, ..request.clone() };
@@ -101,6 +102,7 @@ impl Attempt {
         let world = hub.world();
         let in_flight = InFlight::new(&**world, "the restart of an activity");
         world.sleep(Duration::from_millis(world.random() % STAGGER_MAX.as_millis() as u64)).await;
+
         let isolation = if interruptions >= ISOLATED_FROM {
             within(
                 &**world,
@@ -112,6 +114,7 @@ impl Attempt {
         } else {
             None
         };
+
         let instance = read::record(&hub.space, &hub.engine, &self.runner).await.ok().flatten();
         if instance.is_some_and(|instance| instance.state() == pb::OrchestrationStatus::Terminated)
         {
@@ -163,6 +166,7 @@ impl Attempt {
         if response.as_ref().is_some_and(|response| self.is_for_another(&sent, response)) {
             return self.give_back();
         }
+
         let is_lost = response.is_none();
         WatchedWork::end(
             work,
@@ -256,6 +260,7 @@ impl Attempt {
                 _ => observer.activity_ended(request, failure, took),
             }
         }
+
         let is_unknown = response.as_ref().is_some_and(|response| self.is_unknown(response));
         let result = response.map(|response| outcome(hub, request, response));
         let report =

@@ -89,6 +89,7 @@ impl Runner {
             self.invalidate();
             return Ok(false);
         }
+
         let deadline = Deadline::after(&**self.hub.world(), COMMIT_WITHIN);
         let body = |tx| self.transact(tx, &commit, &slots, keeps_mark);
         let committed = if self.is_starting_from_inbox() {
@@ -123,6 +124,7 @@ impl Runner {
                 creating.unstored = None;
             }
         }
+
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
         self.dispatch(commit.started)?;
         Ok(true)
@@ -148,11 +150,13 @@ impl Runner {
                 commit.rows.extend(row.clone());
                 commit.required = row.map(|row| (row, None));
             }
+
             writes.push(put(keys.record.clone(), record));
             if !record.has_same_offers(&loaded.record) {
                 writes.push(keys.offers_write(record));
             }
             writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
+
             let before = (!self.is_unstored()).then_some(&loaded.record);
             writes.extend(self.hub.documents.flows.writes(keys, before, record));
             if record.needs_owner() && (!loaded.is_needed || record.lane() != loaded.record.lane())
@@ -162,11 +166,13 @@ impl Runner {
         }
         writes.append(&mut commit.writes);
         writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
+
         let owned_slot = self.hub.ownership.slot(keys.slot);
         let has_timers = commit.record.as_ref().is_some_and(|record| !record.timers.is_empty());
         if owned_slot.is_none() && (keeps_mark || has_timers) {
             writes.push(keys.notice_write());
         }
+
         let mut slots: BTreeMap<_, _> =
             owned_slot.into_iter().map(|slot| (slot.number, slot)).collect();
         let mut woken = Vec::new();
@@ -174,6 +180,7 @@ impl Runner {
             if engine != keys.engine {
                 message.sender = keys.engine.to_text();
             }
+
             let to = Keys::new(&engine, &instance);
             // The sender's lane is the best guess: most messages stay within a family of instances.
             writes.extend(to.enqueue_writes_in(self.lane(), &message));
@@ -212,6 +219,7 @@ impl Runner {
         if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
             return changed();
         }
+
         if let Some((row, expected)) = &commit.required
             && revision(row)
                 .await?
@@ -219,6 +227,7 @@ impl Runner {
         {
             return changed();
         }
+
         if commit.record.is_some()
             && let Some(receipt) = self.receipt()
             && !receipt.add_to(&tx).await?
@@ -230,6 +239,7 @@ impl Runner {
                 return Err(TransactError::Refused(Failure::Fenced(Arc::clone(slot))));
             }
         }
+
         let unmarks = self.inbox.is_marked && !keeps_mark;
         let mut has_unread = false;
         if unmarks || commit.has_read_inbox {
@@ -239,6 +249,7 @@ impl Runner {
         if has_unread && commit.has_read_inbox {
             return changed();
         }
+
         commit.writes.iter().cloned().for_each(|write| tx.write(write));
         if unmarks && !has_unread {
             tx.write(Write::Delete { key: self.keys.mark() });

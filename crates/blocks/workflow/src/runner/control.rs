@@ -53,6 +53,7 @@ impl Runner {
                 _ => {}
             }
             commit.outgoing = self.terminations(&control.event).await?;
+
             let events = self.events();
             let start = events.map_or(&[][..], |events| &events.start);
             let turn =
@@ -70,6 +71,7 @@ impl Runner {
         let Some(record) = self.record().filter(|record| recurses && record.has_children) else {
             return Ok(Vec::new());
         };
+
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         let children = family::requested(&*snapshot, &self.keys, record).await?;
         let message = Message::new(event, "");
@@ -90,6 +92,7 @@ impl Runner {
         {
             return Ok(next);
         }
+
         let mut commit = Commit::default();
         let controls: Vec<NewEvent> = self.inbox.controls.drain(..).collect();
         for control in controls {
@@ -101,12 +104,14 @@ impl Runner {
             }
             commit.rows.extend(control.row);
         }
+
         let late = std::mem::take(&mut self.inbox.events);
         self.keep_for_retry(&late, &mut commit);
         commit.rows.extend(late.into_iter().filter_map(|new| new.row));
         if !commit.rows.is_empty() {
             return self.commit(commit).await.map(|_| Next::Again);
         }
+
         let now_us = self.hub.now_us();
         let Some(record) = self.record().filter(|record| {
             record.timers.iter().any(|timer| timer.number == PURGE_TIMER && timer.due_us <= now_us)
@@ -124,6 +129,7 @@ impl Runner {
             commit.record = Some(record);
             return self.commit(commit).await.map(|_| Next::Again);
         }
+
         commit.writes = self.keys.cleanup_writes(record);
         commit.writes.extend(self.keys.index_writes(Some(record.indexed()), None));
         commit.writes.push(Write::Delete { key: self.keys.record.clone() });

@@ -68,12 +68,14 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         record.offers.push(offer);
+
         let session = self.hub.ownership.session();
         for claim in
             record.claims.iter_mut().filter(|claim| Some(&claim.session) == session.as_ref())
         {
             claim.activities.retain(|claimed| *claimed != number);
         }
+
         if self.commit(Commit { record: Some(record), ..Commit::default() }).await? {
             self.results.remove(at);
             self.retries = false;

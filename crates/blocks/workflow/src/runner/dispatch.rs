@@ -55,6 +55,7 @@ pub(super) async fn ask_each(
         // A retry edits the history, perhaps in another process.
         hub.workers.forget_history(&task.request.instance_id);
     }
+
     let mut asked = Vec::new();
     let mut outcome = Outcome::Abandoned;
     loop {
@@ -76,6 +77,7 @@ pub(super) async fn ask_each(
                 Err(disconnect) => return Ok(disconnect.into()),
             };
         }
+
         let refusal = refusal.or_else(|| pause_for(hub, task, record, &response));
         outcome = match (refusal, outcome) {
             (None, _) => return Ok(Outcome::Response(sent.worker, response)),

@@ -45,6 +45,7 @@ impl Runner {
         if stored.flow.as_deref() == Some(&standing) {
             return Ok(None);
         }
+
         let mut record = Instance { flow: Some(Box::new(standing)), ..stored.clone() };
         let mut commit = Commit::default();
         if record.is_queued() {
@@ -52,6 +53,7 @@ impl Runner {
             let start = record.timers.extract_if(.., |timer| timer.number == START_TIMER);
             commit.writes.extend(start.map(|timer| Write::Delete { key: self.keys.timer(timer) }));
         }
+
         if self.is_unstored() {
             if let Some(loaded) = &mut self.loaded {
                 loaded.record = record;

@@ -41,6 +41,7 @@ impl Runner {
         let found = snapshot.get_many(&[self.keys.record.clone(), self.keys.mark()]).await?;
         let [record, mark] = <[_; 2]>::try_from(found).unwrap_or_default();
         let has_changed = record.as_ref().map_or(0, |value| value.revision) != self.revision;
+
         // Without a record, no revision shows whether another process has taken messages.
         if has_changed || self.loaded.is_none() {
             self.invalidate();
@@ -52,6 +53,7 @@ impl Runner {
                 self.loaded = Some(Loaded { record, indexed, is_needed, events: None });
             }
         }
+
         // Every message marks its instance, so an unmarked instance has an empty inbox.
         self.inbox.is_marked = mark.is_some();
         if self.inbox.is_marked {
@@ -75,6 +77,7 @@ impl Runner {
             inbox.read = row.key.2;
             inbox.add(row, true)?;
         }
+
         inbox.has_backlog = next.has_more();
         if inbox.has_backlog {
             let mut rest = Scan::new(snapshot, &INBOX, INBOX.range_after(&pair, inbox.seen));
@@ -101,6 +104,7 @@ impl Runner {
             return Ok(true);
         }
         self.begin_reading().await;
+
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         let found = snapshot.get_many(&[self.keys.record.clone(), self.keys.start()]).await?;
         let [record, start] = <[_; 2]>::try_from(found).unwrap_or_default();
@@ -112,6 +116,7 @@ impl Runner {
                 return Ok(false);
             }
         };
+
         let start = start.map(|start| STARTS.decode(start.bytes)).transpose()?.unwrap_or_default();
         let start = start.events.iter().map(decoded).collect::<Result<_, _>>()?;
         let mut events = Events::beginning_with(start);
@@ -125,6 +130,7 @@ impl Runner {
             }
             events.scheduled.retain(|number, _| pending.contains(number));
         }
+
         loaded.events = Some(events);
         self.end_reading();
         Ok(true)

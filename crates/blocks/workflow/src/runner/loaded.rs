@@ -160,6 +160,7 @@ impl Inbox {
             self.request = Some(Request { row: stored_key, revision, message, event });
             return Ok(());
         }
+
         let Message { run, first_run, origin, ancestry, sender, heritage, .. } = message;
         let row = Some(stored_key);
         let rest = NewEvent::default();
@@ -175,6 +176,7 @@ impl Inbox {
             bytes,
             ..rest
         };
+
         if is_control(&new.event) {
             if !is_seen {
                 self.controls.push_back(new);

@@ -82,6 +82,7 @@ impl Runner {
             while let Ok(signal) = self.signals.try_recv() {
                 self.handle(*signal);
             }
+
             let in_flight = InFlight::new(&**self.hub.world(), "a turn of a workflow");
             let next = self.step().await;
             drop(in_flight);
@@ -113,6 +114,7 @@ impl Runner {
         if self.creating.is_none() && self.has_start_request() {
             return self.begin().await;
         }
+
         Sealed::refuse(self.record().and_then(|record| record.sealed.as_deref()))?;
         self.screen_inbox().await?;
         if self.record().is_none_or(Instance::has_ended) {
@@ -158,6 +160,7 @@ impl Runner {
         self.overflowing.clear();
         self.losses.clear();
         self.ended_sessions.clear();
+
         let world = Arc::clone(self.hub.world());
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();
         let cached =
@@ -168,6 +171,7 @@ impl Runner {
             self.invalidate();
             until = Some(reconnected);
         }
+
         if let Some(until) = until
             && let Ok(Some(signal)) = within(&*world, until, self.signals.recv()).await
         {

@@ -43,10 +43,12 @@ async fn serve_queue(hub: &Arc<Hub>, class: &Class) {
             () = offer_while_full(hub, class), if is_ours && class.kind == Kind::Activity => None,
             else => None,
         };
+
         let has_failed = is_ours && ticket.is_none();
         if has_failed {
             hub.world().sleep(RETRY_DELAY).await;
         }
+
         let following = hub.admission.advance(class, !has_failed);
         if let Some(ticket) = ticket {
             hub.signal(&instance, Signal::Ticket(ticket));
@@ -66,6 +68,7 @@ async fn offer_while_full(hub: &Arc<Hub>, class: &Class) {
         {
             continue;
         }
+
         let (taken, asked) = hub.admission.next_to_offer(class, |id| hub.is_offered(id));
         for instance in taken {
             // It queues again if it has more activities.

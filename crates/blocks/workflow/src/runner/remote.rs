@@ -37,10 +37,12 @@ impl Runner {
         if !self.results.is_empty() {
             return self.answer(request).await;
         }
+
         let mut commit = request.commit();
         let deletion = self.deletion(&request);
         let Request { row, mut message, event, .. } = request;
         self.requested_lane = message.lane();
+
         let hub = std::sync::Arc::clone(&self.hub);
         let id = self.keys.instance.clone();
         let caller = message.requested_by.clone().unwrap_or_default();
@@ -54,10 +56,12 @@ impl Runner {
         let Some(EventType::TaskScheduled(task)) = &event.event_type else {
             return Ok(Next::Wait);
         };
+
         let is_interrupted = message.claim.is_some() && !self.given_back.contains(&number);
         message.is_claim_inherited = false;
         message.has_begun |= is_interrupted;
         message.interruptions += u32::from(is_interrupted);
+
         let offer = message.offer.as_ref();
         let may_run = slot.is_some() || offer.is_some_and(|offer| hub.takes(offer));
         let is_declined = offer.is_some_and(|offer| hub.ownership.has_declined(offer));
@@ -76,6 +80,7 @@ impl Runner {
                 return Ok(Next::Again);
             }
         }
+
         let claims = may_run && (is_running || ticket.is_some());
         let claim = match session {
             Some(session) if claims => {
@@ -86,6 +91,7 @@ impl Runner {
         if claim.is_none() && message.claim.is_none() && !overflows {
             return Ok(Next::Wait);
         }
+
         commit.is_fenced = claim.is_some() && offer.is_none();
         message.claim = claim;
         if message.claim.is_none() && overflows {
@@ -98,9 +104,11 @@ impl Runner {
         {
             commit.writes.push(self.keys.no_offers_write());
         }
+
         commit.writes.push(put(row, &message));
         commit.keeps_mark = true;
         self.reading = None;
+
         let is_committed = self.commit(commit).await?;
         if is_committed
             && message.claim.is_some()
@@ -152,6 +160,7 @@ impl Runner {
             }
             return Ok(Next::Again);
         }
+
         let mut commit = self.deletion(&request);
         let Caller { engine, instance, run } = request.message.requested_by.unwrap_or_default();
         let event = HistoryEvent { router: request.event.router, ..result.event.clone() };

@@ -53,6 +53,7 @@ impl Runner {
             }
             events.push(new.event.encode_to_vec().into());
         }
+
         if !events.is_empty() {
             let key = self.keys.batch(record.events);
             record.events = record.events.saturating_add(events.len() as u32);
@@ -93,16 +94,19 @@ impl Runner {
                 commit.rows.extend(new.row.clone());
             }
         }
+
         if outcomes.is_empty() {
             return Ok(None);
         }
         if !self.load_events().await? {
             return Ok(Some(Next::Again));
         }
+
         let filled: Vec<i32> = outcomes.keys().copied().collect();
         let past = self
             .with_context(|context| context.past.iter().map(decoded).collect::<Result<_, _>>())?;
         commit.writes = history_writes(&self.keys, &mut record, &with_outcomes(past, outcomes));
+
         let run = record.run.clone();
         commit.record = Some(record);
         if self.commit(commit).await? {

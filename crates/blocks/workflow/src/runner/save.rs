@@ -31,6 +31,7 @@ impl Runner {
             }
             self.detach_activities(*run, &events, &mut commit)?;
         }
+
         let is_first = self.record().is_some_and(|before| before.started_us < record.started_us);
         let is_new = self.record().is_none_or(|before| before.is_new);
         let past_bytes = if is_new { 0 } else { self.events().map_or(0, |events| events.bytes) };
@@ -39,6 +40,7 @@ impl Runner {
             // The process that has created the instance may have had no document for it.
             self.hub.documents.derive_tags(&mut record, &events);
         }
+
         self.hub.documents.derive_tags(&mut record, &next_run);
         if next_run.is_empty() {
             self.list_children(&mut record, &events, &mut commit);
@@ -47,6 +49,7 @@ impl Runner {
             self.continue_as_new(&events, next_run, &mut commit).await?;
             record.events = 0;
         }
+
         if record.has_ended()
             && let Some(kept) = self.hub.retention_for(record.state())
         {
@@ -55,6 +58,7 @@ impl Runner {
             timers.push(purge);
             record.timers.push(purge);
         }
+
         let deleted = cleared.iter().map(|timer| Write::Delete { key: self.keys.timer(*timer) });
         commit
             .writes
@@ -62,9 +66,11 @@ impl Runner {
         if is_first || record.has_ended() {
             record.keeps_id = self.hub.keeps_id(&record);
         }
+
         let was_noted = self.record().is_some_and(|before| before.custom_status.is_some());
         commit.writes.extend(extension_writes(&self.hub, &self.keys, was_noted, &mut record));
         commit.writes.extend(announce(&self.hub, &self.keys.instance, &mut record, is_first));
+
         let taken = self.release_claims(&mut record, &mut commit);
         if commit.is_fenced {
             self.add_claims(&mut record, &taken, &mut commit);
@@ -74,6 +80,7 @@ impl Runner {
         if !self.commit(commit).await? {
             return Ok(false);
         }
+
         if let (Some(observer), Some(record)) = (self.hub.observer.get(), self.record()) {
             if is_first {
                 observer.started(record);
@@ -114,6 +121,7 @@ impl Runner {
             return;
         }
         let Some(loaded) = &mut self.loaded else { return };
+
         // Only the first event has been changed since it was encoded.
         let encoded = events.iter().enumerate().map(|(at, event)| match encoded.get(at) {
             Some(encoded) if at > 0 => encoded.clone(),
@@ -130,6 +138,7 @@ impl Runner {
             }
             loaded.events = Some(Events::default());
         }
+
         if let Some(history) = &mut loaded.events {
             events
                 .iter()
@@ -162,6 +171,7 @@ impl Runner {
                 }
             }
         }
+
         let events = next_run.iter().map(|event| event.encode_to_vec().into()).collect();
         commit.writes.push(Write::DeleteRange { range: keys.history() });
         commit.writes.push(put(keys.start(), &Batch { events }));
@@ -175,6 +185,7 @@ fn extension_writes(hub: &Hub, keys: &Keys, was_noted: bool, record: &mut Instan
     if hub.extension().is_none() {
         return Vec::new();
     }
+
     let has_ended = record.has_ended();
     let key = NOTED.key(&keys.pair());
     record.custom_status.take_if(|status| has_ended || status.is_empty());

@@ -48,6 +48,7 @@ impl Runner {
         };
         let exists = self.loaded.is_some();
         let is_free = self.record().is_none_or(is_over);
+
         // Another app may replace only an instance that it could have started.
         let replaced =
             if is_free { self.record().map(|previous| previous.name.clone()) } else { None };
@@ -58,6 +59,7 @@ impl Runner {
                 let event = unnumbered_event(0, EventType::ExecutionStarted(started));
                 is_allowed = self.hub.admits(sender_of(&start), &event, "").await?;
             }
+
             if !is_allowed {
                 return self
                     .refuse_child(start.event, start.row, (DENIED_TYPE, DENIED_MESSAGE.into()))
@@ -67,6 +69,7 @@ impl Runner {
                 let why = WorkflowError::Exists(self.keys.instance.clone()).to_string();
                 return self.refuse_child(start.event, start.row, ("WorkflowExists", why)).await;
             }
+
             let orphans = self.orphans().await?;
             self.prepare(start.event, &start.ancestry, None, (orphans, start.row));
             self.inherit(start.heritage);
@@ -87,6 +90,7 @@ impl Runner {
                 }
                 None => Ok(()),
             };
+
             let orphans = match allowed {
                 Ok(()) => self.orphans().await.map_err(WorkflowError::from),
                 Err(refusal) => Err(refusal),
@@ -129,6 +133,7 @@ impl Runner {
         self.hub.documents.derive_tags(&mut record, std::slice::from_ref(&event));
         let raised = client.as_ref().and_then(|client| client.raised.as_deref().cloned());
         record.takes_signals = raised.is_some();
+
         let previous = self.loaded.take();
         cleanup.extend(
             previous.iter().flat_map(|previous| self.keys.cleanup_writes(&previous.record)),

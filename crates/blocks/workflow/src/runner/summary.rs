@@ -28,9 +28,11 @@ impl Runner {
             record.failure = Some(failure(NEEDS_OPERATOR, wait.message.clone()));
             record.repair.get_or_insert_default().paused_us = wait.since_us;
         }
+
         if !record.summarize_turn(events) && in_memory.is_some() {
             record.summarize(&history());
         }
+
         let has_new_error = self.record().is_some_and(|stored| stored.failure != record.failure);
         if let Some(wait) = wait {
             if has_new_error || record.error().and_then(|error| error.step) != Some(&wait.step) {

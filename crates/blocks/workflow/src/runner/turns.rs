@@ -62,6 +62,7 @@ impl Runner {
             Some(record) if self.has_turn(record) => record.name.clone(),
             _ => return Ok(None),
         };
+
         // A first ticket before the history is read, so that a queued instance reads none.
         let sent = self.tickets.iter().position(|ticket| ticket.class.kind == Kind::Turn);
         let sent = sent.map(|at| self.tickets.swap_remove(at));
@@ -78,12 +79,14 @@ impl Runner {
             self.tickets.push(ticket);
             return Ok(Some(Next::Again));
         }
+
         let bytes = self.bytes();
         if bytes > SMALL_BYTES && ticket.memory.is_none() {
             drop(ticket);
             let Some(large) = self.ticket(class(bytes), bytes, is_served) else { return Ok(None) };
             ticket = large;
         }
+
         self.reading = None;
         self.pace = None;
         self.retries = false;
@@ -136,6 +139,7 @@ impl Runner {
         let time = |event: &HistoryEvent| time_of(event).min(now_us);
         let mut events = vec![turn_started(now_us)];
         events.extend(loaded.events.as_ref()?.start.iter().cloned());
+
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
         let mut new = Vec::new();
         for event in self.inbox.events.iter().chain(results) {
@@ -144,6 +148,7 @@ impl Runner {
             }
         }
         let last = if self.inbox.has_backlog { self.inbox.events.last() } else { None };
+
         // An instance that takes signals gets them before its timers: code that ends at a timeout would not look at them afterwards.
         let takes_signals = record.takes_signals;
         let is_signal = |event: &HistoryEvent| {
@@ -158,6 +163,7 @@ impl Runner {
             }
             events.push(event.clone());
         }
+
         events.extend(timers.map(|timer| timer.fired(now_us)));
         Some(Input {
             record,
@@ -178,9 +184,11 @@ impl Runner {
         }
         let encoded: Vec<Bytes> = events.iter().map(|event| event.encode_to_vec().into()).collect();
         let outcome = self.ask_workers(&mut ticket, &record, &encoded).await?;
+
         // The worker and the limits are free for others during the commit; the memory is not.
         let _memory = ticket.memory.take();
         drop(ticket);
+
         let response = match outcome {
             Outcome::Response(worker, response) => {
                 self.refusals = 0;
@@ -210,6 +218,7 @@ impl Runner {
                 return Ok(());
             }
         };
+
         let mut commit = self.consume(consumed_events);
         let rows = commit.rows.clone();
         let mut turn =
@@ -218,6 +227,7 @@ impl Runner {
         if self.overlooks_signals(&turn, &mut commit) {
             return Ok(());
         }
+
         let mut saved = self.save(turn, &encoded, commit).await;
         if let Err(StoreFault::Refused(error)) = saved {
             // The store would refuse every retry, so the workflow fails.
@@ -231,6 +241,7 @@ impl Runner {
             turn.cleared.extend(&fired);
             saved = self.save(turn, &encoded, Commit { rows, ..Commit::default() }).await;
         }
+
         if saved? {
             self.results.drain(..consumed_results);
         } else {
@@ -276,6 +287,7 @@ impl Runner {
             propagated_history: record.ancestry.clone(),
             ..TurnRequest::default()
         };
+
         let past = self.events().map(|events| events.past.clone()).unwrap_or_default();
         let task = Task { request, past };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record));
@@ -290,6 +302,7 @@ impl Runner {
             if tickets.is_none() && !self.tickets.is_empty() {
                 tickets = Some(world.sleep(TICKET_TIMEOUT));
             }
+
             tokio::select! {
                 biased;
                 outcome = &mut outcome => return outcome,
@@ -340,9 +353,11 @@ impl Runner {
         while let Ok(signal) = self.signals.try_recv() {
             self.handle(*signal);
         }
+
         let has_changed = self.is_stale && self.refresh().await?;
         self.reading = None;
         self.pace = None;
+
         let may_run = self.record().is_some_and(|record| self.may_run(record, TURN));
         if has_changed || !may_run || !self.inbox.controls.is_empty() {
             return Ok(false);

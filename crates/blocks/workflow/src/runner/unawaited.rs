@@ -34,6 +34,7 @@ impl Runner {
                 unfinished.remove(&number);
             }
         }
+
         // An activity can still run here although its claim was taken away.
         let running = self.hub.activities.in_flight(&self.keys.instance, &run.run);
         run.claims.extend(self.hub.ownership.session().map(|session| Claim {
@@ -41,6 +42,7 @@ impl Runner {
             since_us: self.hub.now_us(),
             activities: Vec::from_iter(running),
         }));
+
         let caller = Caller::of(&self.keys, &run.run);
         let expires_at = Some(self.hub.space.now().plus(MARK_LIFETIME));
         let mark = |number: &i32| Write::Put {
@@ -49,6 +51,7 @@ impl Runner {
             expires_at,
         };
         commit.writes.extend(unfinished.iter().map(mark));
+
         let turn = Turn { record: run, events: last_events.to_vec(), ..Turn::default() };
         self.with_context(|context| {
             for event in context.past.iter().map(decoded).chain(last_events.iter().cloned().map(Ok))
@@ -115,6 +118,7 @@ impl Runner {
         if reports.is_empty() {
             return Ok(());
         }
+
         let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
         for report in reports {
             let run = report.run.clone();

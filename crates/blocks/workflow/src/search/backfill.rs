@@ -60,6 +60,7 @@ async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
     if phase == IndexPhase::Outdated {
         index_all(hub).await?;
     }
+
     if has_earlier_release(hub).await? {
         if phase != IndexPhase::Outdated {
             let key = SEARCH_INDEX.key(&(hub.engine.clone(),));
@@ -67,6 +68,7 @@ async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
         }
         return Ok(Then::Watch);
     }
+
     match phase {
         IndexPhase::Complete => return Ok(Then::Watch),
         IndexPhase::Outdated => begin(hub, stored.revision).await?,
@@ -120,6 +122,7 @@ async fn index_batch(hub: &Hub, stored: &StoredState) -> Result<(), WorkflowErro
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         summarize(&*snapshot, &Keys::new(&hub.engine, id), instance).await?;
     }
+
     let after = if has_more { batch.last().map(|(id, _)| id.clone()) } else { None };
     let phase = if after.is_some() { IndexPhase::Building } else { IndexPhase::Complete };
     let state = IndexState { phase: phase.into(), after };
@@ -128,6 +131,7 @@ async fn index_batch(hub: &Hub, stored: &StoredState) -> Result<(), WorkflowErro
         if !is_unchanged(&tx, &hub.engine, stored.revision).await? {
             return Ok(());
         }
+
         for (id, read) in &batch {
             let keys = Keys::new(&hub.engine, id);
             let Some((mut instance, _)) = tx.get(&INSTANCES, &keys.pair()).await? else { continue };

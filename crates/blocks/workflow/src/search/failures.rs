@@ -81,6 +81,7 @@ impl Workflows {
             } else if filter.status.is_empty() {
                 filter.status = WITH_ERRORS.to_vec();
             }
+
             let add = |id, instance: Instance| {
                 if let Some((cause, at_us)) =
                     instance.error().map(|error| (error.cause, error.at_us))
@@ -114,6 +115,7 @@ pub(crate) async fn recent_failures(
             let (_, at_us, id) = row.key;
             groups.add(CauseId(row.value.cause), at_us, id);
         }
+
         let at_least = if rows.has_more() { "at least " } else { "" };
         for group in groups.largest_first().into_iter().take(REPORTED_MAX) {
             let sample = current_record(snapshot, &Keys::new(&name, &group.sample)).await?;
@@ -124,6 +126,7 @@ pub(crate) async fn recent_failures(
                 count => format!("{count} instances of {} have", instance.name),
             };
             let step = error.step.map(|step| format!(" at {step}")).unwrap_or_default();
+
             // Problems with equal texts are merged, and the sample tells two causes in one step apart.
             let last = &group.sample;
             let what =

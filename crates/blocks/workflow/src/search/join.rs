@@ -63,12 +63,14 @@ pub(super) async fn candidates(
                 return Ok(Candidates { positions, next: Some(decoded(&missed)?) });
             }
         }
+
         agreeing += 1;
         if agreeing < conditions.len() {
             window.skip_to(&head);
             candidate = Some(head);
             continue;
         }
+
         positions.push(decoded(&head)?);
         if positions.len() >= max {
             return Ok(Candidates { next: positions.last().cloned(), positions });
@@ -174,6 +176,7 @@ impl Cursor {
         if !self.ahead.is_empty() || !self.has_more || window.start >= window.end {
             return Ok(());
         }
+
         let key = |position: &[u8]| [&self.prefix[..], position].concat();
         let range = KeyRange::new(key(&window.start), key(&window.end));
         let rows = std::mem::take(&mut self.rows).clamp(ROWS_MIN, ROWS_MAX);

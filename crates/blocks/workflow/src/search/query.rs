@@ -103,11 +103,13 @@ impl Workflows {
             instances.extend(found.into_iter().map(|found| (order.position_of(&found), found)));
             ends.extend(end);
         }
+
         // Beyond the first end, the instances of one engine are unknown.
         let mut next = ends.into_iter().min_by(|one, other| order.compare(one, other));
         if let Some(end) = &next {
             instances.retain(|(position, _)| order.compare(position, end).is_le());
         }
+
         instances.sort_by(|(one, _), (other, _)| order.compare(one, other));
         if instances.len() > limit {
             instances.truncate(limit);
@@ -333,12 +335,14 @@ async fn proposed_by_id(
     if has_only_status && is_listed {
         return Ok(None);
     }
+
     let all =
         join::candidates(snapshot, engine, filter, Direction::Forward, None, SORTED_MAX).await?;
     if all.next.is_some() {
         // See `SORTED_MAX`.
         return Ok(None);
     }
+
     let mut positions = Vec::from_iter(all.positions.into_iter().map(|(_, id)| (0, id)));
     positions.retain(|position| after.is_none_or(|after| position > after));
     positions.sort_unstable();

@@ -45,6 +45,7 @@ impl Workflows {
         if filter.tags.is_empty() {
             return Ok(None);
         }
+
         for engine in self.engines_in_use() {
             let mut documents = engine.hub().documents.all_options();
             documents.retain(|name, _| filter.name.as_ref().is_none_or(|wanted| wanted == name));
@@ -105,6 +106,7 @@ impl Workflows {
             if instance.is_archived() && has_all {
                 continue;
             }
+
             let keys = Keys::new(&self.hub().engine, &id);
             let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
             let input = match read::input(&*snapshot, &keys).await {
@@ -115,6 +117,7 @@ impl Workflows {
                 }
                 input => input?,
             };
+
             let before = instance.tags.clone();
             instance.derive_tags(options, input.as_deref());
             if instance.tags != before {
@@ -155,6 +158,7 @@ impl Workflows {
         if !is_current || hub.ownership.slot(BUILDING_SLOT).is_none() || !self.is_indexed().await? {
             return Ok(false);
         }
+
         let key = RETAGGED.key(&(hub.engine.clone(), name.to_owned()));
         let stored = self.stored_progress(name, options).await?;
         let mut progress = match stored.clone() {
@@ -180,6 +184,7 @@ impl Workflows {
         if changed.is_empty() && stored.as_ref() == Some(&progress) {
             return Ok(has_more);
         }
+
         let body = async |tx: Tx| {
             tx.relaxed();
             for OutdatedRun { keys, run, input } in &changed {

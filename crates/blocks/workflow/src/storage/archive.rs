@@ -71,12 +71,14 @@ pub(super) async fn archive_instance(
     writes.push(Write::DeleteRange { range: keys.history() });
     writes.push(Write::Put { key: keys.batch(0), value, expires_at: None });
     writes.push(put(keys.record.clone(), &record));
+
     let body = async |tx: Tx| {
         let found = tx.get(&INSTANCES, &keys.pair()).await?;
         // However the transaction comes to run again, it must not discard the object after its own commit.
         if found.as_ref().is_some_and(|(found, _)| found.archived == record.archived) {
             return Ok(true);
         }
+
         let is_unchanged = found.is_some_and(|(_, stored)| stored.revision == revision);
         let is_in_time =
             hub.space.now() < began.plus(ATTEMPT_MAX) && tx.get_raw(&abandoned).await?.is_some();
@@ -105,6 +107,7 @@ async fn prepare_attempt(
         return Ok(None);
     }
     Sealed::refuse(record.sealed.as_deref())?;
+
     let events = history::encoded(&*snapshot, keys).await?;
     let mut writes = Vec::new();
     // Its children are remembered in the store, so that a purge needs no bucket.
@@ -113,6 +116,7 @@ async fn prepare_attempt(
             writes.push(put(origin.key(), &child));
         }
     }
+
     // Without a summary, the cause of a failure would change with the stack trace.
     if record.failure.is_some() && record.summary.is_none() {
         let before = record.indexed();

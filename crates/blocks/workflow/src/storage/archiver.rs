@@ -214,6 +214,7 @@ async fn delete_discarded(vault: &Vault) -> Result<bool, StoreFault> {
     if rows.is_empty() {
         return Ok(false);
     }
+
     let archive = vault.bucket.checked_archive().await?;
     for rows in rows.chunks(CONCURRENCY) {
         try_join_all(rows.iter().map(|row| vault.bucket.delete(&archive, &row.key.2))).await?;

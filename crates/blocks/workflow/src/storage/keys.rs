@@ -26,6 +26,7 @@ impl Workflows {
                     engine.hub().retry_in_turn(&instance).await;
                 }
             }
+
             let retry = async {
                 vault.keys.until_waiting().await;
                 world.sleep(pause).await;

@@ -36,11 +36,13 @@ impl Workflows {
             // A runtime with the earlier settings may have been the last to announce its own.
             vault.keys.announce_again();
         }
+
         let sealers = vault.keys.sealers().await?;
         let sealer = sealers.get(&vault.app);
         if let Some(sealer) = sealer.filter(|sealer| sealer.key.is_none()) {
             return Err(VaultError::KeyMissing(sealer.name.clone()).into());
         }
+
         let storage = vault.storage();
         let mut report = WorkflowReencryption {
             key: sealer.map(|sealer| sealer.name.clone()),
@@ -52,6 +54,7 @@ impl Workflows {
         };
         report.rows = rows.len() as u64;
         report.next = rows.last().map(|last| hex::encode(&last.key));
+
         let mut outdated = Vec::new();
         for Entry { key, value } in rows {
             match judge(form, &value.bytes, &storage, sealer)? {
@@ -64,6 +67,7 @@ impl Workflows {
         if is_dry_run {
             return Ok(report);
         }
+
         for keys in outdated.chunks(COMMIT_ROWS) {
             let body = async |tx: Tx| {
                 for key in keys {
@@ -97,6 +101,7 @@ impl Workflows {
             }
         }
         ranges.sort_by(|a, b| a.0.cmp(&b.0));
+
         let snapshot = vault.stored.snapshot(Level::Linearizable).await?;
         for (mut range, form) in ranges {
             if let Some(after) = after.filter(|after| **after >= range.start[..]) {

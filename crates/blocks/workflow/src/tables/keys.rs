@@ -109,6 +109,7 @@ impl Keys {
         if let Some((created_us, Some(status))) = now.map(place) {
             writes.push(put(self.index_key(status), &Listed { created_us }));
         }
+
         let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));
         if before != now {
             let key = |us| BY_TIME.key(&(self.engine.clone(), us, self.instance.clone()));

@@ -40,6 +40,7 @@ async fn denied_calls_fail_and_never_run_even_if_they_were_sent_before_the_app_f
         blog.start(start("b", "order", "activity:pay:charge")).await.unwrap();
         setup.pass(60).await;
         pay.set_access_policies(&policy("refund-*", &["schedule"])).await;
+
         let ran = setup.scripted(&pay);
         let denied = "WorkflowAccessPolicyDenied";
         assert_eq!(end(&shop, "a").await.1.unwrap(), format!("{denied} {denied} charge ()"));
@@ -114,6 +115,7 @@ async fn each_request_needs_its_own_operation() {
             assert!(is_listed || status(&pay, id).await == Some(Running));
         }
     }
+
     for (name, are_denied) in [("refund", true), ("*", false)] {
         pay.set_access_policies(&policy(name, &OPERATIONS)).await;
         let denied = [
@@ -139,6 +141,7 @@ async fn a_child_is_not_reached_through_its_parent_or_by_a_workflows_event() {
     shop.start(start("d", "order", "send:pay:c")).await.unwrap();
     setup.pass(5).await;
     assert!(is_denied(shop.set_suspended("a", true, true).await));
+
     shop.terminate("a", None, true).await.unwrap();
     assert!(is_denied(shop.purge("a", PurgeMode { recurse: true, force: true }).await));
     setup.pass(60).await;
@@ -206,6 +209,7 @@ async fn another_app_replaces_only_an_instance_that_it_could_have_started() {
         pay.start(start(id, name, "")).await.unwrap();
         end(&pay, id).await;
     }
+
     let theirs = shop.for_app(Some("pay")).unwrap();
     assert!(is_denied(theirs.start(start("a:0000", "refund", "")).await));
     theirs.start(start("b", "refund", "")).await.unwrap();

@@ -64,6 +64,7 @@ async fn queued_activities_are_shown_and_end_with_their_instance() {
     setup.log.duration_ms.store(5_000, Ordering::SeqCst);
     workflows.start(start("a", "parallel", "1")).await.unwrap();
     setup.pass(2).await;
+
     let add = |is_running| Awaited::Activity {
         name: "add".to_owned(),
         app: None,
@@ -84,6 +85,7 @@ async fn an_instance_tells_what_it_waits_for() {
         workflows.start(start(name, name, "1")).await.unwrap();
     }
     assert_eq!(awaited(&workflows, "timer").await, [Awaited::Turn]);
+
     setup.add_worker(&workflows);
     setup.pass(2).await;
     let timer = workflows.waits("timer").await.unwrap().remove(0);
@@ -104,6 +106,7 @@ async fn an_activity_that_hangs_fails_at_its_time_limit() {
     let (mut items, late) = first_activity(&workflows, "a").await;
     setup.pass(29).await;
     assert!(items.next().now_or_never().is_none());
+
     setup.pass(2).await;
     let Some(Work::Turn(turn)) = items.next().now_or_never().flatten().unwrap().work else {
         panic!()
@@ -122,6 +125,7 @@ async fn an_activity_that_has_timed_out_keeps_its_place_until_its_worker_is_free
     let activities = Limit { per_process: Some(1), ..Limit::default() };
     workflows.set_limits(Limits { activity_timeouts, activities, ..Limits::default() });
     workflows.start(start("a", "parallel", "1")).await.unwrap();
+
     let (mut items, late) = first_activity(&workflows, "a").await;
     tokio::select! {
         () = setup.pass(100) => {}
@@ -156,6 +160,7 @@ async fn activities_that_queue_at_a_full_process_run_once_at_an_idle_one() {
     connect_hanging(&setup, &full);
     let idle = setup.process(i64::MAX);
     setup.pass(10).await;
+
     // More instances than offer their activities at a time.
     for id in 0..700 {
         let name = if id % 2 == 0 { "sequence" } else { "parallel" };
@@ -207,6 +212,7 @@ async fn an_app_that_stops_together_with_its_runtime_finishes_its_activity_while
     stopping.start(start("a", "sequence", "1")).await.unwrap();
     let (items, result) = first_activity(&stopping, "a").await;
     drop(items);
+
     let next = setup.process(i64::MAX);
     let meanwhile = async {
         for id in ["b", "c", "d", "e"] {
@@ -262,6 +268,7 @@ async fn large_instances_are_in_flight_a_few_at_a_time_and_delay_no_small_one() 
         workflows.start(start(&format!("large-{number}"), "empty", &input)).await.unwrap();
     }
     workflows.start(start("small", "empty", "1")).await.unwrap();
+
     let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
     setup.pass(3).await;
     let mut ids = Vec::new();
@@ -270,6 +277,7 @@ async fn large_instances_are_in_flight_a_few_at_a_time_and_delay_no_small_one() 
         ids.push(turn.instance_id);
     }
     assert!(ids.len() == 11 && ids.contains(&"small".to_owned()), "{ids:?}");
+
     drop(items);
     setup.add_worker(&workflows);
     for number in 0..20 {
@@ -307,6 +315,7 @@ async fn a_draining_worker_keeps_its_activity_while_it_is_connected_but_not_for_
         setup.add_worker(&workflows);
         setup.pass(closes_after.min(29)).await;
         assert_eq!(runs(&setup), 0);
+
         let _open = (closes_after > 30).then_some(connection);
         setup.pass(2).await;
         assert_eq!(runs(&setup), 3);
@@ -325,17 +334,20 @@ async fn activities_keep_their_claims_and_permits_while_the_store_is_unreachable
     for id in ["a", "b", "c", "d", "e", "f"] {
         processes[0].start(start(id, "sequence", "1")).await.unwrap();
     }
+
     setup.pass(5).await;
     setup.is_unreachable.store(true, Ordering::SeqCst);
     setup.pass(15).await;
     setup.is_unreachable.store(false, Ordering::SeqCst);
     setup.pass(30).await;
+
     let mut running = 0;
     for id in ["a", "b", "c", "d", "e", "f"] {
         let waits = awaited(&processes[0], id).await;
         running += usize::from(matches!(waits[..], [Awaited::Activity { is_running: true, .. }]));
     }
     assert_eq!(running, 2);
+
     setup.log.duration_ms.store(0, Ordering::SeqCst);
     setup.pass(120).await;
     assert_eq!(runs(&setup), 18);
@@ -351,6 +363,7 @@ async fn activities_that_nobody_waits_for_run_once_each() {
         let own = setup.scripted(&shop);
         shop.start(start("a", "order", script)).await.unwrap();
         assert_eq!(end(&shop, "a").await.0, "Completed");
+
         shop.purge("a", PurgeMode { recurse: true, force: false }).await.unwrap();
         let other = setup.scripted(&setup.app("pay"));
         setup.pass(60).await;
@@ -370,6 +383,7 @@ async fn an_activity_that_keeps_crashing_its_worker_fails() {
     let [shop, pay] = ["shop", "pay"].map(|id| setup.app(id));
     setup.scripted(&shop);
     shop.start(start("a", "order", "activity:pay:charge")).await.unwrap();
+
     let mut crashes = 0;
     let crashing = async {
         while crashes <= 10 {
@@ -377,6 +391,7 @@ async fn an_activity_that_keeps_crashing_its_worker_fails() {
             crashes += 1;
         }
     };
+
     tokio::select! {
         biased;
         () = crashing => panic!("it is started without end"),
@@ -412,15 +427,18 @@ async fn an_activity_that_outlives_its_run_is_repeated_only_if_it_loses_its_work
                 ..Default::default()
             })
         };
+
         let (started, _) =
             tokio::join!(shop.start(start("a", "order", "")), items.next().map(|_| turn(2)));
         started.unwrap();
+
         let first = next_activity(&shop, &mut items, "a").await;
         let second = next_activity(&shop, &mut items, "a").await;
         shop.activity_done(first);
         items.next().await;
         turn(1);
         assert_eq!(end(&shop, "a").await.0, "Completed");
+
         setup.pass(60).await;
         assert!(items.next().now_or_never().is_none());
         if !is_lost {

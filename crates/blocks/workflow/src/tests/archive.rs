@@ -156,6 +156,7 @@ async fn an_upload_loses_against_a_new_instance_with_the_id() {
     let shop = setup.shop_with(archiving(&bucket)).await;
     shop.start(start("a", "echo", "old")).await.unwrap();
     end(&shop, "a").await;
+
     let replacing = async {
         // The check of the bucket is the first upload.
         setup.pass(upload.as_secs() * 3 / 2).await;
@@ -164,6 +165,7 @@ async fn an_upload_loses_against_a_new_instance_with_the_id() {
     let (archived, ()) = tokio::join!(shop.archive_now("a"), replacing);
     assert_eq!(archived, Err(crate::error::WorkflowError::NotEnded("a".to_owned())));
     assert_eq!(histories(&bucket).await, 1);
+
     setup.pass(2 * upload.as_secs()).await;
     assert_eq!(histories(&bucket).await, 0);
     assert_eq!(shop.get("a", Until::Now, true).await.unwrap().unwrap().input.unwrap(), "new");
@@ -188,6 +190,7 @@ async fn a_crash_at_any_commit_keeps_the_history_and_leaves_one_object() {
             done = crashing.archive_now("a") => panic!("{commits}: {done:?}"),
             () = setup.pass(5) => {}
         }
+
         // Until the object of the lost attempt may be deleted.
         setup.pass(3_600).await;
         let next = setup.app_with("shop", archiving(&bucket)).await;
@@ -205,6 +208,7 @@ async fn the_keys_of_the_app_protect_what_was_archived_before_them() {
     let shop = setup.shop_with(archiving(&bucket)).await;
     shop.start(start("a", "sequence", SECRET)).await.unwrap();
     setup.pass(ARCHIVED_WITHIN).await;
+
     let history = shop.history("a").await.unwrap();
     for storage in [keys(Some('a'), None), keys(Some('b'), Some('a'))] {
         configure(&shop, with_archive(&bucket, storage));
@@ -254,6 +258,7 @@ async fn a_history_that_cannot_be_read_is_listed_for_a_while() {
         bucket.delete(&object.location).await.unwrap();
     }
     assert!(shop.hub().vault.problems().is_empty());
+
     shop.history("a").await.unwrap_err();
     assert_eq!(shop.hub().vault.problems()[0].what, "an archived history could not be read");
     setup.pass(601).await;
@@ -265,11 +270,13 @@ async fn an_archived_instance_gets_a_new_tag_and_does_not_hide_that_its_output_h
     let setup = Setup::new();
     let shop = setup.app_with("shop", archiving(&bucket())).await;
     setup.repairable(&shop, &Arc::default());
+
     // The input is one word, and so is the name of the step and the output.
     let input = format!(r#"{{"customer":"{}"}}"#, "a".repeat(300));
     shop.start(start("a", "order", &input)).await.unwrap();
     setup.pass(ARCHIVED_WITHIN).await;
     assert!(is_archived(&shop, "a").await);
+
     super::search::tags::load_document(&shop);
     setup.pass(15).await;
     let mut bare = crate::read::record(shop.space(), &EngineName::from_text("shop"), "a")

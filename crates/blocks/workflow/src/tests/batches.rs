@@ -133,6 +133,7 @@ async fn an_event_is_delivered_once_whichever_commit_is_the_last_of_a_process() 
             let raised = events.filter(|event| matches!(event, EventType::EventRaised(_)));
             assert_eq!(raised.count(), 1, "{id} after {commits} commits");
         }
+
         if has_survived {
             return assert!(commits > 4, "the batch has two pages");
         }
@@ -164,6 +165,7 @@ async fn actions_need_no_worker_and_leave_other_and_newer_instances_alone() {
     shop.run_batches();
     let ids = start_many(&shop, "order", MANY).await;
     start_many(&shop, "refund", 1).await;
+
     let verbs = [Verb::Suspend, Verb::Resume, Verb::Terminate, Verb::Purge];
     let plans = verbs.map(|verb| named(&shop, verb, "order"));
     setup.pass(1).await;
@@ -190,6 +192,7 @@ async fn named_instances_are_counted_as_done_skipped_or_failed_and_children_foll
         shop.start(start(id, name, "1")).await.unwrap();
     }
     setup.pass(1).await;
+
     let id = begin(&shop, listed(&shop, Verb::Terminate, &["a", "b", "typo"])).await.unwrap();
     let progress = ended(&shop, &id).await;
     assert_eq!([progress.done, progress.skipped, progress.failed], [1, 1, 1]);
@@ -217,6 +220,7 @@ async fn a_batch_keeps_its_rate_stops_when_cancelled_and_is_erased_and_deleted_l
     let progress = ended(&shop, &id).await;
     assert_eq!(progress.state(), State::Cancelled);
     assert!((45..=52).contains(&progress.done), "{progress:?}");
+
     setup.pass(60).await;
     let mut completed = 0;
     for id in &ids {
@@ -286,6 +290,7 @@ async fn another_apps_batch_gets_only_what_the_policy_allows_when_it_runs() {
             WorkflowAccessRule { callers: vec!["blog".into()], workflows, activities: Vec::new() };
         [WorkflowAccessPolicy { head: Head::default(), rules: vec![rule] }]
     };
+
     let is_denied = |error| matches!(error, BatchError::Workflow(WorkflowError::Denied(_)));
     let setup = Setup::new();
     let shop = setup.process(i64::MAX);
@@ -322,6 +327,7 @@ async fn running_batches_are_limited_and_listed_in_pages() {
         setup.pass(1).await;
     }
     assert_eq!(begin(&shop, plan()).await, Err(BatchError::TooMany));
+
     let (page, has_more) = shop.batches(Some(&ids[0]), 2).await.unwrap();
     assert_eq!(Vec::from_iter(page.into_iter().map(|(id, _)| id)), ids[1..3]);
     assert!(has_more);

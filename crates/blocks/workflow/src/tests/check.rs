@@ -47,6 +47,7 @@ fn connect(setup: &Setup, process: &Workflows, code: Code) {
                         task.name = "sum".to_owned();
                     }
                 }
+
                 if code == Code::Lacks {
                     let lacks = Action::WorkflowVersionNotAvailable(Default::default());
                     let workflow_action_type = Some(lacks);
@@ -153,10 +154,12 @@ async fn a_paused_instance_holds_a_rollout_and_a_failed_one_has_a_recording() {
             deployed.start(start(id, "order", script)).await.unwrap();
         }
         setup.pass(10).await;
+
         let late = deployed.recording("late").await.unwrap().unwrap();
         assert_eq!((late.is_stalled, late.has_failed), (false, !pauses_on_error));
         assert!(deployed.recording("at-once").await.unwrap().is_none_or(|it| it.is_stalled));
         assert!(deployed.recording("refused").await.unwrap().is_none());
+
         // The code that has the bug agrees with what is replayed.
         assert_eq!(deployed.replay(&late, Default::default()).await, Ok(None));
         let suspects = candidate(&setup, Code::Lacks).suspects(&[]).await.unwrap();

@@ -30,6 +30,7 @@ async fn crash_after(name: &str, output: &str, commits: i64) -> bool {
         Ok::<_, WorkflowError>(end(&first, "a").await)
     };
     let survived = within(world, soon(30), run).await.is_ok();
+
     // Clients retry the requests that got no response.
     let second = setup.process(i64::MAX);
     match second.start(start("a", name, "1")).await {

@@ -66,6 +66,7 @@ fn deploy(setup: &Setup, process: &Workflows, code: Code) -> Deployment {
                     let is_parent = request.instance_id == PARENT;
                     let mut response = fake_worker::turn(&mut cache, request, completion_token);
                     counted.fetch_add(1, Ordering::SeqCst);
+
                     let completes = crate::turn::refusal::endings(&response).count() > 0;
                     match code {
                         _ if is_parent => {}
@@ -94,6 +95,7 @@ fn deploy(setup: &Setup, process: &Workflows, code: Code) -> Deployment {
             }
         }
     };
+
     let stop = CancellationToken::new();
     let working = stop.clone().run_until_cancelled_owned(working);
     drop(setup.world.spawn("worker", Box::pin(async { working.await.unwrap_or(()) })));
@@ -138,6 +140,7 @@ async fn a_child_stalls_with_its_event_and_its_parent_waits() {
         approve(&setup, &process).await;
         assert_eq!(status(&process, CHILD).await, Status::Stalled, "{code:?}");
         assert_eq!(status(&process, PARENT).await, Status::Running, "{code:?}");
+
         let stuck = process.stuck().await.unwrap().items;
         assert!(
             matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains(reason)),
@@ -191,9 +194,11 @@ async fn a_loop_survives_a_deploy_between_two_of_its_runs() {
     };
     tokio::join!(process.start(start("loop", "again", "0")), continue_as_new).0.unwrap();
     drop(items);
+
     let bad = deploy(&setup, &process, Code::Ends(Status::Failed));
     setup.pass(10).await;
     assert_eq!(status(&process, "loop").await, Status::Stalled);
+
     drop(bad);
     setup.add_worker(&process);
     assert_eq!(end(&process, "loop").await.1.as_deref(), Some("4"));

@@ -145,6 +145,7 @@ async fn encryption_is_switched_on_rotated_and_switched_off_under_a_running_inst
         assert_eq!(setup.shows_secret().await, is_shown);
         assert_eq!(end(&shop, "done").await.1.unwrap(), "424242424242003");
     }
+
     shop.raise("open", "go", Some("7".to_owned())).await.unwrap();
     assert_eq!(end(&shop, "open").await.1.unwrap(), "7");
     assert_eq!(*setup.log.runs.lock(), 4);
@@ -289,6 +290,7 @@ async fn a_record_is_indexed_alike_with_and_without_its_key() {
             .unwrap(),
         record
     );
+
     let outside = setup.app("web");
     let without_key = read::record(&outside.hub().space, &EngineName::from_text("shop"), "a")
         .await

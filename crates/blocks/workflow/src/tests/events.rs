@@ -32,6 +32,7 @@ async fn events_and_timers_of_a_pause_arrive_in_their_order_with_the_next_worker
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     workflows.start(start("a", "timer", "1")).await.unwrap();
+
     let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
     respond(&workflows, next_turn(&mut items).await, &[]);
     setup.pass(1).await;
@@ -59,6 +60,7 @@ async fn reordered_patches_stall_an_instance_and_leave_its_events_to_mended_code
     let status =
         async || workflows.get("a", Until::Now, false).await.unwrap().unwrap().instance.status();
     assert_eq!(status().await, OrchestrationStatus::Stalled);
+
     drop(items);
     let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
     let again = next_turn(&mut items).await;

@@ -200,6 +200,7 @@ pub(super) fn worker(workflows: &Workflows, world: &Arc<dyn World>, log: &Arc<Ac
                         clock.sleep(duration_ms).await;
                         log.in_flight.fetch_sub(1, Ordering::SeqCst);
                     }
+
                     let result = add(request.input.as_deref().unwrap_or_default(), 1);
                     let mut applied = log.applied.lock();
                     let id = request.task_execution_id;
@@ -232,6 +233,7 @@ pub(super) fn turn(
     }
     past.extend(request.past_events);
     known.insert(request.instance_id.clone(), past.clone());
+
     let all = past.into_iter().chain(request.new_events);
     let events: Vec<HistoryEvent> = all.map(|event| HistoryEvent::decode(event).unwrap()).collect();
     let name = events.iter().find_map(|event| match &event.event_type {
@@ -249,6 +251,7 @@ pub(super) fn turn(
         let workflow_action_type = Some(Action::CompleteWorkflow(done));
         pb::WorkflowAction { id: 1_000, router: None, workflow_action_type }
     };
+
     replay.actions.extend(ended.map(|ended| match ended {
         Ok(output) => complete(OrchestrationStatus::Completed, output),
         Err(input) => complete(OrchestrationStatus::ContinuedAsNew, input),

@@ -49,6 +49,7 @@ async fn instances_are_listed_by_time_page_by_page() {
         workflows.start(start(id, name, "1")).await.unwrap();
         setup.pass(1).await;
     }
+
     let running = Some(OrchestrationStatus::Running);
     for (order, status, expected) in [
         (Order::Newest, None, "cb|ea|"),
@@ -80,6 +81,7 @@ async fn retention_keeps_a_child_until_its_descendants_have_ended() {
         std::time::Duration::from_secs(3_600),
     );
     setup.add_worker(&workflows);
+
     let terminated = Some(std::time::Duration::from_secs(5));
     workflows.set_retention(crate::Retention { terminated, ..Default::default() });
     workflows.start(start("a", "grandparent", "1")).await.unwrap();
@@ -129,6 +131,7 @@ async fn an_ended_child_that_a_client_replaces_or_purges_does_not_cut_the_tree()
                 Ok(Findings { items: 1, is_complete: true })
             ),
         }
+
         workflows.terminate("a", None, true).await.unwrap();
         let all = all(&workflows).await;
         assert!(all.iter().all(|(id, has_ended)| *has_ended == (id != "a:0000")), "{way}: {all:?}");

@@ -154,6 +154,7 @@ async fn a_rate_holds_for_each_key_and_starts_an_app_without_workers() {
     setup.pass(55).await;
     assert_eq!(running(&setup, &workflows).await, ["a1", "a2", "b1"]);
     assert_eq!(queues(&workflows).await[0], "a 2 3 rate");
+
     setup.pass(5).await;
     assert_eq!(running(&setup, &workflows).await, ["a1", "a2", "a3", "a4", "b1"]);
     workflows.close().await;
@@ -173,6 +174,7 @@ async fn limits_can_be_added_changed_and_removed() {
     configure(&workflows, &[("event", BY_TENANT)]);
     start_all(&workflows, &["a1", "a2", "a3", "a4", "a5"]).await;
     assert_eq!(queues(&workflows).await, ["a 0 5 turn"]);
+
     configure(&workflows, &[("event", ONE_AT_A_TIME)]);
     setup.add_worker(&workflows);
     assert_eq!(running(&setup, &workflows).await, ["a1"]);
@@ -221,6 +223,7 @@ async fn a_retry_waits_for_a_place_and_its_timeouts_wait_too() {
     workflows.start(start("failed", "order", "bad~60")).await.unwrap();
     workflows.start(start("next", "order", "#go")).await.unwrap();
     assert_eq!(end(&workflows, "failed").await.0, "Failed");
+
     code.fix();
     workflows.retry("failed", Retry::default()).await.unwrap();
     setup.pass(600).await;
@@ -242,6 +245,7 @@ async fn a_retry_asks_another_app_only_once_it_has_a_place() {
     workflows.start(start("failed", "order", "pay/bad")).await.unwrap();
     workflows.start(start("next", "order", "#go")).await.unwrap();
     assert_eq!(end(&workflows, "failed").await.0, "Failed");
+
     code.fix();
     workflows.retry("failed", Retry::default()).await.unwrap();
     setup.pass(60).await;
@@ -263,6 +267,7 @@ async fn a_place_lasts_through_new_runs_and_is_shared_with_descendants() {
         .await
         .unwrap();
     assert_eq!(running(&setup, &workflows).await, ["loop"]);
+
     finish(&workflows, "loop").await;
     setup.pass(5).await;
     assert_eq!(instance(&workflows, "tree").await.output.as_deref(), Some("((fired))"));
@@ -334,6 +339,7 @@ async fn rows_that_an_old_runtime_has_left_are_removed() {
             .await
             .unwrap();
     }
+
     setup.pass(310).await;
     assert_eq!(running(&setup, &workflows).await, ["a3"]);
     assert_eq!(queues(&workflows).await, ["a 1 0 "]);
@@ -361,6 +367,7 @@ async fn a_crash_at_any_commit_neither_exceeds_the_limit_nor_leaks_a_place() {
         let first = setup.without_worker(commits);
         configure(&first, &flows);
         setup.add_worker(&first);
+
         let client = setup.without_worker(i64::MAX);
         configure(&client, &flows);
         start_all(&client, &["a1", "a2", "a3"]).await;
@@ -370,6 +377,7 @@ async fn a_crash_at_any_commit_neither_exceeds_the_limit_nor_leaks_a_place() {
         let second = process(&setup, &flows);
         setup.pass(30).await;
         assert_eq!(running(&setup, &second).await, ["a2"], "after {commits} commits");
+
         finish(&second, "a2").await;
         finish(&second, "a3").await;
         setup.pass(30).await;
@@ -421,6 +429,7 @@ async fn priorities_hold_between_workflows() {
             workflows.start(start(&format!("{name}{number}"), name, "1")).await.unwrap();
         }
     }
+
     let mut order = Vec::new();
     while order.len() < 9 {
         let item = items.next().await.unwrap();

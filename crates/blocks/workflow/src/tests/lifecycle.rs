@@ -109,6 +109,7 @@ async fn ids_can_be_used_again_only_after_the_end() {
     workflows.start(start("a", "event", "1")).await.unwrap();
     let taken = Err(WorkflowError::Exists("a".to_owned()));
     assert_eq!(workflows.start(start("a", "event", "1")).await, taken);
+
     workflows.terminate("a", None, false).await.unwrap();
     let unique = crate::Start { is_unique: true, ..start("a", "empty", "1") };
     assert_eq!(workflows.start(unique).await, taken);
@@ -129,6 +130,7 @@ async fn purge_and_retention_remove_instances() {
     assert_eq!(workflows.purge("e", PurgeMode { recurse: false, force: true }).await, Ok(1));
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
+
     // The instance and its two children.
     assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
     assert_eq!(workflows.get("a", Until::Now, false).await, Ok(None));
@@ -146,6 +148,7 @@ async fn purge_and_retention_remove_instances() {
         workflows.purge_all(Purge::default()).await,
         Ok(Findings { items: 2, is_complete: true })
     );
+
     workflows.start(start("d", "empty", "1")).await.unwrap();
     setup.pass(59).await;
     assert!(workflows.get("d", Until::Now, false).await.unwrap().is_some());
@@ -166,6 +169,7 @@ async fn a_rerun_continues_from_the_given_event() {
     setup.pass(100).await;
     let now_us = workflows.hub().now_us();
     assert_eq!(workflows.rerun(rerun.clone()).await.unwrap(), "b");
+
     let events = super::scripted::decoded(workflows.history("b").await.unwrap());
     let again = events.iter().find(|event| event.event_id == 1).unwrap();
     assert!(again.timestamp.as_ref().map(crate::micros) >= Some(now_us));
@@ -193,6 +197,7 @@ async fn the_retries_of_a_step_keep_the_input_of_its_rerun_and_of_a_rerun_of_tha
     };
     workflows.start(start("a", "insists", "1000")).await.unwrap();
     assert_eq!(inputs_of_attempts("a").await, ["1000"; 3]);
+
     for (of, id, input) in [("a", "b", Some(Some("10".to_owned()))), ("b", "c", None)] {
         let rerun = Rerun { of: of.to_owned(), id: id.to_owned(), input, ..Rerun::default() };
         workflows.rerun(rerun).await.unwrap();
@@ -206,6 +211,7 @@ async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     let workflows = setup.process(i64::MAX);
     workflows.start(start("a", "family", "1")).await.unwrap();
     end(&workflows, "a").await;
+
     let before = *setup.log.runs.lock();
     let rerun = |id: &str, event, input: Option<&str>| Rerun {
         of: "a".to_owned(),
@@ -217,9 +223,11 @@ async fn a_rerun_restarts_pending_children_and_keeps_finished_results() {
     workflows.rerun(rerun("b", 1, Some("7"))).await.unwrap();
     assert_eq!(end(&workflows, "b").await.1.as_deref(), Some("8"));
     assert_eq!(*setup.log.runs.lock() - before, 1);
+
     workflows.rerun(rerun("c", 0, None)).await.unwrap();
     assert_eq!(end(&workflows, "c").await.1.as_deref(), Some("5"));
     assert_eq!(end(&workflows, "c-child").await.1.as_deref(), Some("4"));
+
     // The source's children are not purged with its copies.
     assert_eq!(workflows.purge("b", PurgeMode { recurse: true, force: false }).await, Ok(2));
     assert_eq!(workflows.purge("a", PurgeMode { recurse: true, force: false }).await, Ok(3));
@@ -237,6 +245,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
     }
     workflows.suspend("a", None).await.unwrap();
     workflows.terminate("b", None, false).await.unwrap();
+
     let found = async || {
         let mut found = Vec::new();
         for status in [Running, Suspended, Terminated] {
@@ -246,6 +255,7 @@ async fn instances_are_found_by_status_also_those_of_earlier_versions() {
         found
     };
     assert_eq!(found().await, ["c", "a", "b"]);
+
     let app = (EngineName::from_text("shop"),);
     let ranges = [
         BY_STATUS.range(&app),
@@ -272,6 +282,7 @@ async fn a_start_in_the_future_waits_for_its_time() {
     assert_eq!(format!("{:?}", found.instance.status()), "Pending");
     assert_eq!(found.input.as_deref(), Some("1"));
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("4"));
+
     let ended = workflows.get("a", Until::Now, true).await.unwrap().unwrap().instance;
     assert!(ended.started_us >= now_us + 60_000_000);
     assert!(ended.ended_us <= now_us + 61_000_000, "{}", ended.ended_us - now_us);
@@ -288,11 +299,13 @@ async fn a_limit_by_name_holds_for_all_processes_and_outlives_one() {
     }
     setup.log.duration_ms.store(100, Ordering::SeqCst);
     setup.pass(10).await;
+
     let ids: Vec<String> = (0..8).map(|number| format!("w{number}")).collect();
     for (number, id) in ids.iter().enumerate() {
         processes[number % 2].start(start(id, "parallel", "1")).await.unwrap();
     }
     setup.pass(1).await;
+
     // The permits of the closed process are freed soon.
     processes[0].drain(Duration::from_secs(1)).await;
     processes[0].close().await;
@@ -310,6 +323,7 @@ async fn history_records_each_turn_under_a_concurrency_limit() {
     workflows.set_limits(Limits { turns: one.clone(), activities: one, ..Limits::default() });
     workflows.start(start("a", "sequence", "1")).await.unwrap();
     end(&workflows, "a").await;
+
     let events = workflows.history("a").await.unwrap();
     let names = events.into_iter().map(|event| {
         let event = HistoryEvent::decode(event).unwrap().event_type.unwrap();

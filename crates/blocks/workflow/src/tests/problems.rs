@@ -37,6 +37,7 @@ async fn another_app_sees_a_missing_worker_and_an_activity_that_hangs() {
         })
     };
     tokio::join!(workflows.start(start("a", "sequence", "1")), schedule).0.unwrap();
+
     let _activity = items.next().await.unwrap();
     setup.pass(100).await;
     assert_eq!(
@@ -86,6 +87,7 @@ async fn a_request_to_another_app_is_a_problem_only_while_its_workflow_waits() {
     let shop = setup.app("shop");
     let pay = setup.app("pay");
     setup.scripted(&shop);
+
     let running = ["shop", "pay"].map(str::to_owned).into();
     let after = async |seconds| {
         setup.pass(seconds).await;
@@ -244,6 +246,7 @@ async fn an_activity_that_fails_in_each_run_is_a_problem_until_it_succeeds() {
         }
         _ => Vec::new(),
     };
+
     let setup = Setup::new();
     let fails = Arc::new(AtomicBool::new(true));
     let workflows = with_failures(&setup, monitor, Arc::clone(&fails));
@@ -254,6 +257,7 @@ async fn an_activity_that_fails_in_each_run_is_a_problem_until_it_succeeds() {
     };
     workflows.start(start("a", "monitor", "1")).await.unwrap();
     assert_eq!(after(15).await, [""; 0]);
+
     let listed = "the workflow a (monitor) has an activity, sync, that has failed 4 times in a row";
     assert_eq!(after(30).await, [listed]);
     fails.store(false, Relaxed);

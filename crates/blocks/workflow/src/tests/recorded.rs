@@ -31,6 +31,7 @@ async fn history_is_passed_on_to_other_apps_and_to_the_next_run() {
         .await
         .unwrap();
     assert_eq!(end(&shop, "a").await.1.unwrap(), "(x)");
+
     let chunks = ran.lock().remove(0).propagated_history.unwrap().chunks;
     let inputs =
         chunks.into_iter().flat_map(|chunk| decoded(chunk.raw_events)).filter_map(|event| {
@@ -51,6 +52,7 @@ async fn a_rerun_names_its_source_in_its_step_and_owns_only_its_new_children() {
     setup.scripted(&shop);
     shop.start(start("a", "order", "child::ship: timer activity::x child::ship:")).await.unwrap();
     end(&shop, "a").await;
+
     let from = |event| Rerun { of: "a".to_owned(), event, ..Rerun::default() };
     for event in 0..4 {
         let copy = shop.rerun(from(event)).await.unwrap();
@@ -71,6 +73,7 @@ async fn a_rerun_names_its_source_in_its_step_and_owns_only_its_new_children() {
             Ok(if event == 0 { 3 } else { 2 })
         );
     }
+
     let child = || Some("new".to_owned());
     for refused in [
         Rerun { input: Some(None), ..from(1) },

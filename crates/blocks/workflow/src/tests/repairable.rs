@@ -106,6 +106,7 @@ async fn run(workflows: Workflows, code: Arc<Code>, request: pb::ActivityRequest
     let attempts = code.ran.lock().iter().filter(|it| it.0 == name).count();
     let seconds = if name == "slow" { 60 } else { 1 };
     workflows.hub().world().sleep(Duration::from_secs(seconds)).await;
+
     let failure_details = match &*name {
         "declined" => Some(failure("NonRetryableError", "no funds".to_owned())),
         _ if name.ends_with('*') && attempts % 2 == 1 => Some(failure("Busy", "later".to_owned())),
@@ -219,6 +220,7 @@ impl Replay<'_> {
             });
             return data.ok_or(Stop::Waits);
         }
+
         if let Some(step) = word.strip_suffix('?') {
             return match self.word(step) {
                 Err(Stop::Fails(_)) => Ok("ignored".to_owned()),
@@ -232,6 +234,7 @@ impl Replay<'_> {
                 other => other,
             };
         }
+
         let (steps, seconds) = word.split_once('~').unwrap_or((word, ""));
         let steps: Vec<i32> = steps.split('&').map(|step| self.start(step)).collect();
         let timeout = seconds.parse().ok().map(|seconds| self.timer(seconds));

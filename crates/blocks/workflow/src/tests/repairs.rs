@@ -134,6 +134,7 @@ async fn a_branch_that_outlives_the_failure_is_not_repeated() {
             shop.code.fix();
             shop.retry("a").await.unwrap();
             assert_eq!(shop.output().await, "bad&slow c", "{slow} {wait}");
+
             // Nor does it run once more when its process has gone.
             shop.workflows.close().await;
             shop.setup.repairable(&process(&shop.setup, "shop"), &shop.code);
@@ -169,6 +170,7 @@ async fn after_a_compensation_an_operator_has_to_choose() {
     shop.retry_from(0).await.unwrap();
     assert_eq!(shop.output().await, "charge yes bad ship");
     assert_eq!(shop.code.names(), "bad bad charge charge refund ship");
+
     // `ship` has the number of `refund`, and the second charge is wanted.
     let mut ids = Vec::from_iter(shop.code.ran.lock().iter().map(|it| it.1.clone()));
     ids.sort();
@@ -199,6 +201,7 @@ async fn timers_stand_still_and_retention_starts_over() {
     shop.retry("a").await.unwrap();
     assert_eq!(shop.output().await, "FAILED");
     assert_eq!(shop.record("a").await.failure.unwrap().error_type, "Timeout");
+
     // The timer of `slow` starts over, and its result has been kept.
     shop.setup.pass(50).await;
     shop.retry_from(3).await.unwrap();
@@ -245,6 +248,7 @@ async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
         shop.raise("e", "kept").await;
         shop.workflows.close().await;
         shop.code.fix();
+
         let retry =
             Retry { if_failed_by_us: Some(shop.workflows.hub().now_us()), ..Retry::default() };
         let crashing = shop.setup.without_worker(commits);
@@ -253,6 +257,7 @@ async fn a_crash_at_any_commit_of_a_retry_repeats_no_finished_step() {
             _ = crashing.retry("a", retry.clone()) => shop.setup.pass(10).await,
             () = shop.setup.pass(10) => {}
         }
+
         let next = shop.setup.app("shop");
         shop.setup.repairable(&next, &shop.code);
         assert!(next.retry("a", retry).await.err().is_none_or(|error| error.is_needless()));
@@ -291,6 +296,7 @@ async fn a_child_is_retried_alone_only_on_request() {
         assert_eq!(shop.output().await, output);
         assert_eq!(shop.status("a:0000").await, "COMPLETED");
     }
+
     // A failed parent picks the result up later.
     let shop = Shop::new();
     shop.start("@bad").await;
@@ -327,6 +333,7 @@ async fn nothing_is_retried_unless_the_whole_family_can_be() {
     pay.set_access_policies(&[WorkflowAccessPolicy { head, rules: Vec::new() }]).await;
     let denied = shop.retry("a").await;
     assert!(matches!(denied, Err(RetryError::Workflow(WorkflowError::Denied(_)))), "{denied:?}");
+
     pay.set_access_policies(&[]).await;
     pay.purge("a:0001", PurgeMode { recurse: false, force: false }).await.unwrap();
     let unknown = Err(RetryError::OutcomeUnknown("step 1 (child)".to_owned()));
@@ -345,6 +352,7 @@ async fn a_paused_child_shows_its_error_and_goes_on_after_a_deploy() {
     assert_eq!(shop.record("a:0000").await.failure.unwrap().error_type, "KeyError");
     let stuck = shop.workflows.stuck().await.unwrap().items;
     assert!(matches!(&stuck[0].why, Obstacle::Stalled(why) if why.ends_with("KeyError: currency")));
+
     let running = ["shop".to_owned()].into();
     let listed = problems(&shop.workflows, &Apps::default(), &running).await.unwrap();
     let listed = listed.iter().find(|it| it.kind == "workflow-stuck").unwrap();
@@ -412,6 +420,7 @@ async fn a_parent_gets_the_result_of_a_child_that_it_cannot_read() {
                 .await
                 .unwrap();
         assert!(bare.unwrap().whole_output().is_err());
+
         if is_purged {
             pay.purge("a:0000", PurgeMode { recurse: false, force: false }).await.unwrap();
         }

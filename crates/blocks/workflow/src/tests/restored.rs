@@ -17,6 +17,7 @@ async fn queued_requests_wait_for_the_ruling_on_their_parent() {
             let ran = setup.scripted(&setup.app("pay"));
             setup.pass(60).await;
             assert_eq!(ran.lock().len(), 0, "{script}");
+
             rule(&shop, "a", ruling).await.unwrap();
             assert_eq!(end(&shop, "a").await.0, "Completed");
             setup.pass(60).await;

@@ -115,6 +115,7 @@ fn next_action(
             ..Default::default()
         })
     };
+
     let history_propagation_scope = Some(pb::HistoryPropagationScope::Lineage.into());
     let step = script.split_whitespace().nth(results.len()).unwrap_or_default();
     let (app, action) = match step.splitn(4, ':').collect::<Vec<_>>()[..] {
@@ -166,6 +167,7 @@ fn next_action(
         }
         _ => return Vec::new(),
     };
+
     // A colon separates the parts of a step, so a script names an extension as `pay~sagas`.
     let target_app_id = Some(app.replace('~', ":"));
     let router = Some(pb::TaskRouter { target_app_id, ..Default::default() });

@@ -63,6 +63,7 @@ async fn an_event_during_the_last_turn_reaches_the_code_before_its_timeout() {
         } else {
             workflows.start(due()).await.unwrap();
         }
+
         let mut items = workflows.connect(&[], WORKER_CONCURRENCY);
         respond(&workflows, next_turn(&mut items).await);
         let last = next_turn(&mut items).await;
@@ -104,6 +105,7 @@ async fn a_document_keeps_the_ids_of_its_workflow_also_from_other_apps() {
         .unwrap();
     other.start(start("a", "empty", "1")).await.unwrap();
     end(&workflows, "a").await;
+
     let taken = Err(WorkflowError::Exists("a".to_owned()));
     for client in [&workflows, &other] {
         assert_eq!(client.start(start("a", "empty", "2")).await, taken);

@@ -28,14 +28,17 @@ async fn an_unknown_version_and_a_missing_worker_are_diagnosed() {
     };
     let (started, _) = tokio::join!(workflows.start(start("a", "empty", "1")), refuse);
     started.unwrap();
+
     let found =
         async || workflows.stuck().await.unwrap().items.pop().map(|stuck| (stuck.id, stuck.why));
     let stalled = Obstacle::Stalled("Version not available: v2".to_owned());
     assert_eq!(found().await, Some(("a".to_owned(), stalled)));
     drop(items);
+
     // Long enough for the process to leave the group.
     setup.pass(10).await;
     assert_eq!(found().await, Some(("a".to_owned(), Obstacle::NoWorker)));
+
     // The right worker connects while the instance is suspended.
     workflows.suspend("a", None).await.unwrap();
     setup.add_worker(&workflows);
@@ -91,6 +94,7 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
     let setup = Setup::new();
     let workflows = setup.without_worker(i64::MAX);
     let input = "1".repeat(5 << 20);
+
     // Like the Go client: it closes its stream and reconnects at once.
     let refuse = async {
         for refused in 0.. {
@@ -103,10 +107,12 @@ async fn a_turn_that_workers_cannot_receive_holds_back_its_instance_only() {
         }
         unreachable!()
     };
+
     let (started, (refused, items)) =
         tokio::join!(workflows.start(start("a", "empty", &input)), refuse);
     started.unwrap();
     assert_eq!(refused, 2);
+
     let stuck = workflows.stuck().await.unwrap().items;
     assert!(
         matches!(&stuck[0].why, Obstacle::Stalled(why) if why.contains("maximum message size")),
@@ -160,6 +166,7 @@ async fn changed_code_stalls_an_instance_until_a_worker_with_the_right_code_conn
     tokio::join!(workflows.start(start("a", "sequence", "1")), diverge()).0.unwrap();
     let stuck = workflows.stuck().await.unwrap().items;
     assert!(stuck[0].why.to_string().contains("restore the workflow's code"), "{stuck:?}");
+
     // A rolling update: the new worker connects before the old one disconnects.
     setup.add_worker(&workflows);
     diverge().await;
@@ -178,6 +185,7 @@ async fn mismatched_and_stale_responses_are_ignored() {
     let stale =
         before.connect(&[], crate::WORKER_CONCURRENCY).next().await.unwrap().completion_token;
     before.close().await;
+
     let workflows = setup.without_worker(i64::MAX);
     let mut items = workflows.connect(&[], crate::WORKER_CONCURRENCY);
     let token = items.next().await.unwrap().completion_token;
@@ -191,6 +199,7 @@ async fn mismatched_and_stale_responses_are_ignored() {
         })
     };
     assert!(!response("a", &stale) && !response("b", &token));
+
     let other_kind = pb::ActivityResponse { completion_token: token.clone(), ..Default::default() };
     assert!(!workflows.activity_done(other_kind));
     assert!(workflows.history("a").await.unwrap().is_empty());
@@ -208,6 +217,7 @@ async fn an_instance_that_waits_for_an_app_without_workers_names_it() {
         shop.start(start(id, "order", script)).await.unwrap();
     }
     setup.pass(10).await;
+
     let stuck = shop.stuck().await.unwrap().items;
     let causes: Vec<_> = stuck.into_iter().map(|it| (it.id, it.why)).collect();
     assert_eq!(

@@ -41,6 +41,7 @@ fn old(setup: &Setup, lacks: Lacks) -> Workflows {
                         }
                         Lacks::Activity => None,
                     };
+
                     if refusal.is_some() {
                         let workflow_action_type = refusal;
                         response.actions =
@@ -158,6 +159,7 @@ async fn an_activity_of_another_app_goes_to_the_process_that_knows_it() {
     setup.pass(10).await;
     caller.start(start("early", "order", "activity:shop:add")).await.unwrap();
     assert_eq!(end(&caller, "early").await.1.unwrap(), "NotRegistered");
+
     let ran = setup.scripted(&setup.app("shop"));
     setup.pass(10).await;
     for id in IDS {

@@ -38,6 +38,7 @@ impl Turn {
             self.events.push(recorded.clone());
             recorded
         };
+
         match action_type {
             WorkflowActionType::ScheduleTask(task) => {
                 let scheduled = record(scheduled(&self.record, id, task));
@@ -141,6 +142,7 @@ impl Turn {
             app_id: Some(context.engine.to_text()),
             app_namespace: None,
         };
+
         let start_event = pb::ExecutionStartedEvent {
             name: child.name.clone(),
             version: child.version.clone(),
@@ -153,6 +155,7 @@ impl Turn {
                 .map(|trace| child_span(context, trace)),
             ..start_event(context, &instance)
         };
+
         let created = pb::ChildWorkflowInstanceCreatedEvent {
             instance_id: instance.clone(),
             name: child.name,
@@ -163,11 +166,13 @@ impl Turn {
             history_propagation_scope: scope,
             retry_parent_instance_info: child.retry_parent_instance_info,
         };
+
         let created = EventType::ChildWorkflowInstanceCreated(created);
         let created = event(id, context.now_us, created);
         self.events.push(HistoryEvent { router: Some(router.clone()), ..created });
         self.record.children.push(id);
         self.record.has_children = true;
+
         let ancestry = propagated_history(
             context.engine,
             context.instance,
@@ -176,6 +181,7 @@ impl Turn {
             context.past,
             &self.events,
         );
+
         let start_event =
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
         let start_event = HistoryEvent { router: Some(router), ..start_event };
@@ -194,6 +200,7 @@ impl Turn {
             return;
         }
         self.leave_activities();
+
         let record = &mut self.record;
         let start_event = pb::ExecutionStartedEvent {
             name: record.name.clone(),
@@ -204,6 +211,7 @@ impl Turn {
             tags: record.tags.clone(),
             ..start_event(context, context.instance)
         };
+
         // The next run is given this one as an ancestor, in the place of the one before, so that the size has a bound.
         let scope = record.ancestry.as_mut().map(|ancestry| {
             ancestry.chunks.pop_if(|chunk| {
@@ -211,6 +219,7 @@ impl Turn {
             });
             ancestry.scope
         });
+
         record.ancestry = propagated_history(
             context.engine,
             context.instance,
@@ -230,6 +239,7 @@ impl Turn {
         record.replacement = None;
         self.cleared.append(&mut record.timers);
         self.timers.clear();
+
         let router = from_app(context.engine);
         let start_event =
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
@@ -256,6 +266,7 @@ impl Turn {
         if self.record.has_ended() || !self.next_run.is_empty() {
             return;
         }
+
         let completed = pb::ExecutionCompletedEvent {
             workflow_status: status.into(),
             result: output.clone(),
@@ -279,6 +290,7 @@ impl Turn {
                     failure_details,
                 })
             };
+
             let waiting = parent.workflow_instance.unwrap_or_default();
             let engine =
                 parent.app_id.map_or_else(|| context.engine.clone(), EngineName::from_text);
@@ -288,10 +300,12 @@ impl Turn {
             let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
             self.send(engine, waiting.instance_id, ended, &run);
         }
+
         // An operator who completes a restored instance has seen that its work is done.
         if status != OrchestrationStatus::Terminated && !self.record.is_stopped() {
             self.leave_activities();
         }
+
         let record = &mut self.record;
         record.set_state(status);
         record.ended_us = context.now_us;
@@ -400,11 +414,13 @@ fn detached(
         tags: new.tags,
         ..start_event(context, &new.instance_id)
     };
+
     if let (Some(given), Some(instance)) =
         (new.execution_id.filter(|id| !id.is_empty()), &mut start_event.workflow_instance)
     {
         instance.execution_id = Some(given);
     }
+
     let event = unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event))
         .encode_to_vec()
         .into();
@@ -423,6 +439,7 @@ fn created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
         }),
         InAction::ChildWorkflowRetry(origin) => InEvent::ChildWorkflowRetry(origin),
     });
+
     EventType::TimerCreated(pb::TimerCreatedEvent {
         fire_at: timer.fire_at,
         name: timer.name,

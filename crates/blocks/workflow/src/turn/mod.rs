@@ -110,6 +110,7 @@ pub(crate) fn conclude(
     record.custom_status = response.custom_status.or(record.custom_status.take());
     record.replace_input(context.past, &events, &mut response.actions);
     record.link_retries(context.past, &events, &response.actions);
+
     let mut turn = Turn::begin(context, record, events);
     let mut routers = response.actions.iter().filter_map(|action| action.router.as_ref());
     if let Some(error) = routers.find_map(|router| names::target(context.engine, router).err()) {
@@ -137,6 +138,7 @@ pub(crate) fn control(
         } else {
             OrchestrationStatus::Terminated
         };
+
         // A parent's code would not expect that text as a result.
         let output = if completes { None } else { output };
         events.extend(start.iter().cloned().chain([event]));
@@ -144,6 +146,7 @@ pub(crate) fn control(
         turn.complete(context, UNNUMBERED, status, output, None);
         return turn;
     }
+
     // The history may have events that a worker has put aside during the suspension.
     record.needs_turn = !record.is_suspended && !Bug::ForgetTurnAfterResume.is_planted();
     // A worker that can run it may have connected during the suspension.

@@ -32,6 +32,7 @@ pub(crate) fn of_turn(
         let why = format!("Version not available: {}", name.unwrap_or_default());
         return Some(Refusal::Stall(StalledReason::VersionNotAvailable, why));
     }
+
     let failure = endings(response).find_map(|ending| ending.failure_details.as_ref());
     let patches = version.map_or(&[][..], |version| &version.patches);
     let why = match failure {

@@ -47,9 +47,11 @@ impl ReplayCheck {
         if is_known_code && !has_failed {
             return Ok(Vec::new());
         }
+
         let end = end_of_last_turn(past)?;
         let allows_renaming = last_worker == LastWorker::Unrecorded;
         let before_last_step = Self::before_last_step(&past[..end], allows_renaming)?;
+
         // Code that ends right after its last step shows that before the step too. Java's does not if it has only returned
         // without waiting for the step, which is right: that SDK completes such a workflow in the next turn.
         let ends_with_step =
@@ -199,6 +201,7 @@ mod tests {
                 ..Default::default()
             }),
         };
+
         let numbered = words.split_whitespace().zip((0..9).rev());
         let actions = numbered.map(|(word, id)| pb::WorkflowAction {
             id,

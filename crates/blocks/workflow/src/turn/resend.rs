@@ -22,6 +22,7 @@ pub(crate) fn send_again(context: &TurnContext<'_>, record: Instance) -> Result<
         if !unsent.contains(&event.event_id) {
             continue;
         }
+
         let engine = context.target_of(&event);
         match event.event_type {
             Some(EventType::TaskScheduled(_)) => {

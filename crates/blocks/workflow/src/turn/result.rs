@@ -71,6 +71,7 @@ impl Turn {
             repair.gaps.clear();
             repair.paused_us = 0;
         }
+
         record.withdraw(TURN);
         if std::mem::take(&mut record.is_new) {
             record.set_state(OrchestrationStatus::Running);
@@ -78,6 +79,7 @@ impl Turn {
                 record.started_us = context.now_us;
             }
         }
+
         if let Some(EventType::WorkflowStarted(started)) =
             events.first_mut().and_then(|event| event.event_type.as_mut())
         {

@@ -69,6 +69,7 @@ impl Instance {
                 None => unknown.push(sdk_id),
             }
         }
+
         if unknown.is_empty() || failed.is_empty() {
             return;
         }
@@ -126,6 +127,7 @@ mod tests {
             let workflow_action_type = Some(WorkflowActionType::CreateTimer(timer));
             pb::WorkflowAction { workflow_action_type, ..Default::default() }
         };
+
         let past: Vec<Bytes> = past.iter().map(|id| failed(id).encode_to_vec().into()).collect();
         let new: Vec<_> = new.iter().map(failed).collect();
         let actions: Vec<_> = retried.iter().map(timer).collect();

@@ -88,6 +88,7 @@ impl Instance {
         if self.archived.as_ref().is_none_or(|archived| !archived.has_details) {
             return Ok(());
         }
+
         let value = snapshot.get(&keys.batch(0)).await?;
         let value = value.ok_or(Corrupt("an archived workflow has no pointer"))?;
         let object = Object::decode_record(value.bytes)?;

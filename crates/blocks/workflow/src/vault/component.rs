@@ -81,6 +81,7 @@ impl Factory for StorageFactory {
             allows_unencrypted: settings.switch(ALLOW_UNENCRYPTED)? == Some(true),
             archive: archive(assembly, component, settings)?,
         };
+
         let has_key = storage.primary.is_some() || storage.secondary.is_some();
         // A component without settings has no effect, so there may be any number of those.
         if !has_key && !storage.allows_unencrypted && storage.archive.is_none() {
@@ -90,6 +91,7 @@ impl Factory for StorageFactory {
             let why = format!("the component {other} already says how the app stores workflows");
             return Err(unusable(component, &why).help("join the two, or give them scopes"));
         }
+
         let capabilities = owned(if storage.primary.is_some() { &["ENCRYPTED"] } else { &[] });
         assembly.built.insert(name.to_owned(), Arc::new(storage));
         Ok(capabilities)

@@ -128,6 +128,7 @@ impl Keyring {
         if !is_outdated && let Some(sealers) = &cache {
             return Ok(Arc::clone(sealers));
         }
+
         let storage = Arc::clone(&self.storage.borrow());
         if storage.primary.is_some() || storage.allows_unencrypted {
             self.announce(&storage, cache.is_none()).await?;
@@ -137,6 +138,7 @@ impl Keyring {
         for row in Scan::new(&*snapshot, &KEYS_IN_USE, KEYS_IN_USE.range(&())).rows().await? {
             sealers.insert(row.key.0, row.value.sealer(&storage)?);
         }
+
         let sealers = Arc::new(sealers);
         let mut cache = self.cache.lock();
         if cache.generation == generation {
@@ -164,6 +166,7 @@ impl Keyring {
             if in_use.is_some() && !are_new {
                 return Ok(());
             }
+
             if let Some(primary) = &storage.primary {
                 let public_key = primary.public_key();
                 if in_use

@@ -124,6 +124,7 @@ impl HasPayload for Instance {
         if let Some(failing) = &mut self.failing {
             failing.error = payload.failing_error;
         }
+
         self.stall_reason = payload.stall_reason;
         for offer in &mut self.offers {
             if let Some(stall) = &mut offer.stall {

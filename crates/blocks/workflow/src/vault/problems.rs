@@ -21,6 +21,7 @@ impl Vault {
             let listed = problem(Severity::Error, "workflow-key-missing", what);
             problems.push(listed.cause(cause).next(self.keys.remedy_for(key)));
         }
+
         let waiting = self.keys.waiting.lock();
         if let Some((_, first)) = waiting.instances.first() {
             let what = match waiting.instances.len() {
@@ -35,6 +36,7 @@ impl Vault {
             };
             problems.push(listed.cause(waiting.reason.clone()).next(next));
         }
+
         let now = self.stored.world().wall();
         for (task, (since, cause)) in &*self.bucket.failures.lock() {
             let what = match task {

@@ -111,6 +111,7 @@ impl KeySpace for View {
         if is_plain {
             return vault.stored.engine().commit(transaction);
         }
+
         Box::pin(async move {
             vault.seal_all(&mut transaction.writes).await.map_err(|fault| match fault {
                 StoreFault::Full(why) => CommitError::Full(why),
@@ -170,6 +171,7 @@ impl ViewSnapshot {
                 }
             };
         }
+
         if is_pointer(value) {
             let app = app_of(key)?;
             *value = Box::pin(self.vault.bucket.fetch(&app, value)).await?;

@@ -133,6 +133,7 @@ impl Admission {
             drop(self.reserve(class).await);
             permits = Some(self.permits.permits(kind, &global).await?);
         }
+
         let memory = if class.is_large { self.memory.take(bytes).await } else { None };
         let is_workerless = || permits.is_some() && self.workers.count() == 0;
         let reservation = tokio::select! {
@@ -155,6 +156,7 @@ impl Admission {
                 ranks_changed.await;
                 continue;
             }
+
             let _first = self.next_in_line[class.kind as usize].lock().await;
             let room_or_rival = || match self.is_outranked(class) {
                 true => Some(None),
@@ -215,6 +217,7 @@ impl Admission {
         let Some(Queue { waiting, ids, head, .. }) = queues.get_mut(class) else {
             return (taken, asked);
         };
+
         let mut removed = Vec::new();
         for (at, (position, (id, _))) in waiting.iter().enumerate() {
             if at - removed.len() >= OFFERING_MAX {
@@ -240,6 +243,7 @@ impl Admission {
         {
             queue.ids.remove(&served);
         }
+
         let first = queue.waiting.iter().next().map(|(position, work)| (position, work.clone()));
         let (position, head) = first.unzip();
         queue.head = position;

@@ -46,6 +46,7 @@ impl<T> FairQueue<T> {
         };
         let backlog = self.backlogs.entry(lane).or_default();
         backlog.count += 1;
+
         // Not the current round itself: a steady supply of new keys would keep it from ending.
         backlog.last_round = backlog.last_round.max(current_round) + 1;
         self.pushed += 1;

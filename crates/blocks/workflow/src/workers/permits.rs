@@ -100,6 +100,7 @@ impl PermitSource {
         if !reserved.expired(self.world.mono()) {
             self.world.sleep(reserved.remaining(self.world.mono())).await;
         }
+
         let mut held = self.acquire(Arc::clone(&session), &locks).await?;
         let dropped = CancellationToken::new();
         let guard = dropped.clone().drop_guard();
@@ -137,6 +138,7 @@ impl PermitSource {
             held: Vec::new(),
             is_uncertain: true,
         };
+
         for (resource, of) in locks {
             let request = LockRequest {
                 resource: resource.clone(),
@@ -146,6 +148,7 @@ impl PermitSource {
                 mode: Mode::Permit { of: *of },
                 reentrant: false,
             };
+
             // Listed first, since a request that fails may have been granted.
             permits.held.push(request.resource.clone());
             let deadline = Deadline::after(&*permits.world, LOCK_TIMEOUT);
@@ -190,6 +193,7 @@ impl Drop for HeldPermits {
         let world = Arc::clone(&self.world);
         let owner = std::mem::take(&mut self.owner);
         let held = std::mem::take(&mut self.held);
+
         // A request that has failed may still be committed, or be in the queue and get its permit later.
         let late =
             if self.is_uncertain { LOCK_TIMEOUT + TRANSACTION_AGE_MAX } else { Duration::ZERO };
@@ -206,6 +210,7 @@ impl Drop for HeldPermits {
                         world.sleep(RETRY_DELAY).await;
                     }
                 }
+
                 if is_last {
                     return;
                 }

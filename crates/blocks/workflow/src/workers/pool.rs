@@ -304,6 +304,7 @@ impl Workers {
             if !state.workers.iter().any(|worker| recipient.admits(worker)) {
                 return Some(None);
             }
+
             // Without a token, the response to an abandoned turn could be taken for the response to this one.
             let earlier = state.in_flight_for(&subject).map(|item| item.worker);
             if earlier
@@ -356,12 +357,14 @@ impl Workers {
         // The channel holds the worker's full concurrency, so sending fails only if it is closed.
         chosen.items.try_send((item, memory)).ok()?;
         chosen.in_flight[kind] += 1;
+
         let connection = Weak::clone(&chosen.connection);
         state.next += 1;
         state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
         let (responder, response) = oneshot::channel();
         let (on_disconnect, disconnect) = oneshot::channel();
         state.tokens.insert(subject.clone(), token);
+
         let on_disconnect = Some(on_disconnect);
         let item = InFlight {
             worker,
@@ -392,6 +395,7 @@ impl Workers {
                 (&activity.instance_id, Some(activity.task_id), &activity.completion_token)
             }
         };
+
         let subject = Subject { instance: instance.clone(), activity };
         let mut state = self.state.lock();
         let returned = u64::from_str_radix(token, 16).ok();
@@ -412,6 +416,7 @@ impl Workers {
                 worker.cached.remove(&subject.instance);
             }
         }
+
         drop(state);
         self.changed.notify_waiters();
         item.response.send(response).is_ok()
@@ -460,6 +465,7 @@ impl Workers {
         });
         drop(state);
         self.changed.notify_waiters();
+
         let workers = Arc::clone(self);
         let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
         WorkStream::new(receiver, pinged, move || {
@@ -485,6 +491,7 @@ impl Workers {
                 abandoned.push(*token);
             }
         }
+
         abandoned.into_iter().for_each(|token| drop(state.forget(token)));
         drop(state);
         self.changed.notify_waiters();
@@ -509,6 +516,7 @@ impl Worker {
             let event_count = i32::try_from(cached).unwrap_or(i32::MAX);
             request.cached_history = Some(pb::CachedHistory { event_count });
         }
+
         if self.keeps_history {
             if self.cached.len() >= CACHED_MAX {
                 self.cached.clear();

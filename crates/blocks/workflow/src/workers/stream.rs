@@ -47,6 +47,7 @@ impl Stream for WorkStream {
         if let Poll::Ready(item) = this.items.poll_recv(cx) {
             return Poll::Ready(item.map(|(item, _memory)| item));
         }
+
         if let Some((world, ping)) = &mut this.ping
             && ping.as_mut().poll(cx).is_ready()
         {

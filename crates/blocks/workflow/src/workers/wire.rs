@@ -76,6 +76,7 @@ mod tests {
             })),
             completion_token: "7".to_owned(),
         };
+
         let theirs = pb::WorkItem {
             request: Some(pb::work_item::Request::WorkflowRequest(pb::WorkflowRequest {
                 instance_id: "a".to_owned(),

@@ -38,11 +38,13 @@ async fn both_families_are_found_and_the_shortest_ttl_applies() {
         forges: true,
         ..Zone::default()
     };
+
     let server = Server::start(zone).await;
     let client = server.client(calm());
     let found = client.addresses("Cart.shop.svc.").await.unwrap();
     assert_eq!(found.records, ips(&["10.0.0.1", "10.0.0.2", "fd00::9"]));
     assert_eq!(found.valid_for, Duration::from_secs(20));
+
     let four = client.addresses("four.shop.svc").await.unwrap();
     assert_eq!((four.records, four.valid_for.as_secs()), (ips(&["10.0.0.4"]), 30));
     let none = client.addresses("gone.shop.svc").await.unwrap();
@@ -64,6 +66,7 @@ async fn aliases_are_followed_and_their_ttl_counts() {
         ],
         ..Zone::default()
     };
+
     let server = Server::start(zone).await;
     let found = server.client(calm()).addresses("www.example").await.unwrap();
     assert_eq!((found.records, found.valid_for.as_secs()), (ips(&["192.0.2.1"]), 9));
@@ -107,6 +110,7 @@ async fn a_domain_that_is_broken_does_not_hide_the_others() {
     assert_eq!(client.addresses("cart.shop.example").await.unwrap().records, ips(&["10.0.0.1"]));
     server.zone.lock().breaks_at = "_http._tcp.cart.example.broken.example";
     assert_eq!(client.services("_http._tcp.cart.example").await.unwrap().records.len(), 1);
+
     // If the query for one candidate name fails, the result is an error and not an empty set.
     server.zone.lock().breaks_at = "gone.example.broken.example";
     let gone = client.addresses("gone.example").await.unwrap_err();
@@ -131,6 +135,7 @@ async fn the_next_server_is_queried_when_one_fails() {
     let began = world.mono();
     assert_eq!(asking.addresses("shop").await.unwrap().records.len(), 1);
     assert!(world.mono().since(began) < Duration::from_secs(5), "a look has no more");
+
     // The first one knows names that the others do not.
     let other = Server::start(Zone::default()).await;
     let more = DnsSettings { servers: vec![other.address], ..calm() };
@@ -165,6 +170,7 @@ async fn services_are_endpoints_with_the_priority_of_their_records() {
         ],
         ..Zone::default()
     };
+
     let server = Server::start(zone).await;
     let source = DnsSource::services(server.client(calm()), "_http._tcp.shop.");
     let found = source.find().await.unwrap();
@@ -178,6 +184,7 @@ async fn services_are_endpoints_with_the_priority_of_their_records() {
     ];
     assert_eq!(endpoints, told);
     assert_eq!(found.valid_for.unwrap().as_secs(), 7, "the host that is not there, for so long");
+
     let by_host = source.by_host().find().await.unwrap();
     let hosts: Vec<(&str, u32)> = by_host.endpoints.iter().map(|p| (&*p.name, p.weight)).collect();
     assert_eq!(hosts, [("one.shop.:8001", 3), ("two.shop.:8002", 1), ("spare.shop.:9000", 1)]);
@@ -199,6 +206,7 @@ async fn a_cached_set_follows_the_zone_and_survives_a_server_outage() {
         retry_max: Duration::from_millis(20),
         ..DiscoverySettings::default()
     };
+
     let (changes, mut changed) = tokio::sync::watch::channel(Vec::new());
     let tell = move |set: &EndpointSet| {
         let names = set.endpoints.iter().map(|endpoint| endpoint.name.to_string()).collect();
@@ -223,6 +231,7 @@ async fn a_cached_set_follows_the_zone_and_survives_a_server_outage() {
         world.sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(discovery.present().endpoints.len(), 2);
+
     server.zone.lock().silent = false;
     server.zone.lock().records = vec![record(4)];
     wait(&["10.0.0.4:80"], &mut changed).await;

@@ -71,6 +71,7 @@ impl Zone {
         let kind = u16::from_be_bytes([question[at + 1], question[at + 2]]);
         let cut = by_udp && self.truncates;
         let mut answers = Vec::new();
+
         // Include the aliases, as a recursive server does.
         let mut owner = name.as_str();
         loop {
@@ -83,12 +84,14 @@ impl Zone {
                 let owner = if owner == name { vec![0xc0, 12] } else { name_bytes(owner) };
                 answers.push(record(&owner, *kind, *ttl, data));
             }
+
             let Some((.., data)) = alias else { break };
             let target = data.clone();
             let known = self.records.iter().find(|(own, ..)| name_bytes(own) == target);
             let Some((next, ..)) = known else { break };
             owner = next;
         }
+
         let mut soa = [name_bytes("ns"), name_bytes("host")].concat();
         soa.extend([1_u32, 2, 3, 4, 7].iter().flat_map(|number| number.to_be_bytes()));
         let authority = (answers.is_empty() && !cut).then(|| record(&[0], 6, 60, &soa));
@@ -120,6 +123,7 @@ impl Server {
                 break (socket, address, listener);
             }
         };
+
         let zone = Arc::new(Mutex::new(zone));
         let asked = Arc::<Mutex<HashMap<_, _>>>::default();
         let udp_zone = Arc::clone(&zone);
@@ -140,11 +144,13 @@ impl Server {
                     socket.send_to(&forged, from).await.unwrap();
                     socket.send_to(b"nonsense", from).await.unwrap();
                 }
+
                 if !zone.silent {
                     socket.send_to(&answer, from).await.unwrap();
                 }
             }
         };
+
         let tcp_zone = Arc::clone(&zone);
         let tcp = async move {
             loop {

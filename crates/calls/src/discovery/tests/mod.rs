@@ -18,6 +18,7 @@ fn a_list_is_read_or_refused() {
     let second = &found.endpoints[1];
     assert!(matches!(&second.at, EndpointAddress::Host(host, 8080) if host == "shop-1.example"));
     assert_eq!((second.weight, second.zone.as_deref()), (5, Some("a")));
+
     for bad in [
         "shop",
         "shop:",

@@ -123,6 +123,7 @@ async fn a_source_that_is_down_changes_nothing() {
         (ports(&stale), stale.stale.is_some(), stale.found_at),
         (vec![1], true, first.found_at)
     );
+
     // The source is queried again after 1, 2, 4 and 8 s.
     seconds(&world, 4).await;
     assert!((3..=4).contains(&source.lookups.load(SeqCst)));
@@ -140,6 +141,7 @@ async fn an_empty_result_must_come_twice() {
     discovery.settled(soon(&world)).await;
     seconds(&world, 20).await;
     assert_eq!((ports(&discovery.present()), seen.lock().len()), (vec![1], 1));
+
     let gone = Script::new([found(&[1], 5), found(&[], 5)]);
     let (discovery, seen) = start(&world, &gone);
     discovery.settled(soon(&world)).await;
@@ -171,6 +173,7 @@ async fn a_refresh_is_made_at_once_but_not_more_than_once_a_second() {
         discovery.refresh();
         world.sleep(Duration::from_millis(10)).await;
     }
+
     let lookups = source.lookups.load(SeqCst);
     assert!((9..=12).contains(&lookups), "{lookups} looks in ten seconds");
     drop(discovery);

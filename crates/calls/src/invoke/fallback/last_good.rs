@@ -93,6 +93,7 @@ fn key(call: &Invocation<'_>) -> String {
         key.push('?');
         key.push_str(query);
     }
+
     let selecting = [crate::marks::SUBJECT, crate::marks::GATEWAY, crate::marks::VERSION];
     let is_ignored = |name: &str| {
         IGNORED_HEADERS.contains(&name)
@@ -102,6 +103,7 @@ fn key(call: &Invocation<'_>) -> String {
         call.headers.iter().filter(|(name, _)| !is_ignored(name.as_str())).collect();
     // Sort by name, so that the order of headers does not matter; values of one name keep their order.
     headers.sort_by_key(|(name, _)| name.as_str());
+
     // Of `Forwarded` only the hosts count: one target may serve several.
     let forwarded = call.headers.get_all(header::FORWARDED).iter();
     let elements = forwarded.filter_map(|value| value.to_str().ok());
@@ -112,6 +114,7 @@ fn key(call: &Invocation<'_>) -> String {
         key.push('\n');
         key.push_str(host);
     }
+
     for (name, value) in headers {
         // Names and values have no line breaks, so the key is unambiguous.
         key.push('\n');
@@ -133,6 +136,7 @@ pub(super) fn keep(
     let limit = fallback.settings().body_max;
     let is_whole = status.is_success() && status != StatusCode::PARTIAL_CONTENT;
     let fits = response.body().size_hint().lower() <= limit as u64;
+
     // A degraded or fault-injected response must not be stored as a fresh good one.
     let is_own = !response.headers().contains_key(DEGRADED)
         && !fault_injection::is_fault_injected(&response);
@@ -145,6 +149,7 @@ pub(super) fn keep(
     let mut headers = response.headers().clone();
     headers.remove("cache-status");
     headers.remove(header::SET_COOKIE);
+
     let copy = StaticAnswer { headers, ..StaticAnswer::new(status) };
     let store = Some(Arc::clone(fallback.last_good()));
     let at = world.mono();

@@ -116,6 +116,7 @@ impl Invoker {
         if is_http && let Some(named) = named_deadline(&call.headers, world.mono()) {
             call.timeouts = call.timeouts.answer_by(named);
         }
+
         let deadline = call.timeouts.ends(world).unwrap_or(NEVER);
         let is_safe = match kind {
             CallKind::Http => call.method == Method::GET,
@@ -139,6 +140,7 @@ impl Invoker {
             }
             _ => None,
         };
+
         let is_repeatable = match policy.context(&call, world.mono()).idempotency {
             // Another target does not know the keys of the first.
             outrigger_resilience::Idempotency::Key => is_safe || call.method.is_idempotent(),
@@ -156,6 +158,7 @@ impl Invoker {
         if !has_failed {
             return Ok(last_good::keep(fallback, key, result?, world));
         }
+
         let may_resend = is_repeatable || result.as_ref().is_err_and(CallError::nothing_sent);
         if !may_resend {
             retry = None;
@@ -212,6 +215,7 @@ impl Invoker {
                         // This target may have executed the call, which the first target's error must not deny.
                         result = result.map_err(CallError::already_sent);
                     }
+
                     // If the alternate fails too, go on to the next step.
                     let Ok(mut response) = sent else { continue };
                     if fallback.is_failure(kind, &response) {

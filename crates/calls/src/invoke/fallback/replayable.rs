@@ -127,6 +127,7 @@ impl http_body::Body for Replay {
         if let Some(seen) = self.seen.take() {
             return Poll::Ready(Some(Ok(Frame::data(seen))));
         }
+
         let mut source = self.body.source();
         if source.reader != self.reader {
             return Poll::Ready(Some(Err("the request has been sent elsewhere".into())));
@@ -183,6 +184,7 @@ mod tests {
         let mut second = body.replay().unwrap();
         assert!(first.frame().await.unwrap().is_err(), "two readers of one body");
         assert_eq!(second.frame().await.unwrap().unwrap().into_data().unwrap(), "one ");
+
         feed.send_data("two".into()).await.unwrap();
         assert_eq!(second.frame().await.unwrap().unwrap().into_data().unwrap(), "two");
         let soon = |ms| Deadline::after(&*world, Duration::from_millis(ms));

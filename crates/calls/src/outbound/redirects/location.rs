@@ -14,6 +14,7 @@ pub(super) fn resolve(origin: &Base, asked: &Uri, location: &[u8]) -> Option<(Ba
     if location.is_empty() {
         return None;
     }
+
     let (location, query) = split_before(location, '?');
     let (scheme, rest) = match location.split_once(':') {
         Some((scheme, rest)) if !scheme.contains('/') => (Some(scheme), rest),
@@ -52,6 +53,7 @@ fn without_dot_segments(path: &str) -> String {
             name => kept.push(name),
         }
     }
+
     if path.ends_with("/.") || path.ends_with("/..") {
         kept.push("");
     }
@@ -79,6 +81,7 @@ fn a_location_is_relative_to_its_request() {
     ] {
         assert_eq!(resolved(location).as_deref(), Some(url));
     }
+
     for location in ["", "ftp://a.test/", "mailto:ann@a.test", "https://"] {
         assert_eq!(resolved(location), None, "{location}");
     }

@@ -105,12 +105,14 @@ impl OutboundClient {
             let Some(mut hop) = redirects.next(&origin, tls, spare, &response) else {
                 break Ok(response);
             };
+
             // Its body holds a connection, which the next request may need.
             let mut redirect = response.map(drop);
             remove_headers(redirect.headers_mut(), describes_body);
             if hop.follows_write {
                 write_response = Some(redirect.clone());
             }
+
             if followed == REDIRECTS_MAX {
                 break Err(format!("more than {REDIRECTS_MAX} redirects").into());
             }
@@ -118,9 +120,11 @@ impl OutboundClient {
             if hop.is_foreign {
                 reach = reach.max(self.reach_from(&origin, &instances));
             }
+
             if !is_same_origin(&hop.origin, &origin) {
                 instances = self.shared_within(reach, &hop.origin, hop.tls).instances();
             }
+
             spare = Spare::of(&mut hop.request, &self.retry_memory);
             response = match any_instance(&instances, &mut hop.request, timeouts, None).await {
                 Ok(response) => response,
@@ -135,6 +139,7 @@ impl OutboundClient {
             origin = hop.origin;
             tls = hop.tls;
         };
+
         match (result, write_response) {
             (Ok(response), None) => Ok(response),
             (Ok(response), Some(_)) if response.status().is_success() => Ok(response),
@@ -175,6 +180,7 @@ impl Redirects {
             307 | 308 => true,
             _ => return None,
         };
+
         let named = response.headers().get(LOCATION)?;
         let (origin, target) = location::resolve(from, &sent.head().uri, named.as_bytes())?;
         let is_node = self == Self::Cluster && response.status() == StatusCode::TEMPORARY_REDIRECT;
@@ -185,6 +191,7 @@ impl Redirects {
         if is_foreign && (self == Self::SameHost || (is_write && keeps_method)) {
             return None;
         }
+
         let mut request = sent.restore();
         request.head.uri = target;
         let follows_write = is_write && !keeps_method;
@@ -197,6 +204,7 @@ impl Redirects {
             request.upload = Upload::Empty;
             remove_headers(request.headers_mut(), describes_body);
         }
+
         let has_body = !matches!(request.upload, Upload::Empty);
         if matches!(request.upload, Upload::Gone) || (is_foreign && has_body) {
             return None;

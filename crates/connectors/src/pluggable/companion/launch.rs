@@ -59,6 +59,7 @@ impl Launch {
             }
             return Ok(path::absolute(program)?);
         }
+
         // With a symbolic link, these two differ. The program of the same installation comes first.
         let installed =
             env::current_exe().ok().map(|runtime| runtime.canonicalize().unwrap_or(runtime));
@@ -67,6 +68,7 @@ impl Launch {
         let beside =
             installed.into_iter().chain(called).map(|runtime| runtime.with_file_name(PROGRAM));
         let folders = self.environment.get("PATH").into_iter().flat_map(env::split_paths);
+
         // A relative entry would run a file of whichever project is the current folder.
         let in_path =
             folders.filter(|folder| folder.is_absolute()).map(|folder| folder.join(PROGRAM));

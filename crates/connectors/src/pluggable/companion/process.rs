@@ -62,12 +62,14 @@ impl Processes {
         {
             return same;
         }
+
         let supervisor = Supervisor {
             launch: launch.clone(),
             world: Arc::clone(world),
             phase: watch::Sender::new(Phase::Starting),
             stop: self.closing.child_token(),
         };
+
         let process = Arc::new(Process {
             launch: launch.clone(),
             phase: supervisor.phase.subscribe(),
@@ -163,6 +165,7 @@ impl Supervisor {
             ),
         );
         drop(world.spawn("companion log", Box::pin(forward(child.stderr.take(), None))));
+
         let socket = folder.socket();
         tokio::select! {
             status = child.wait() => return Err(CompanionError::Ended(status?)),
@@ -196,6 +199,7 @@ impl Supervisor {
         let connected = within(world, Deadline::after(world, START_WITHIN), connecting).await;
         let Ok(Ok(channel)) = connected else { return };
         self.phase.send_replace(Phase::Listening(socket.to_owned()));
+
         let mut missed = 0;
         // A cleaner of temporary files may delete the socket.
         while missed < MISSED_PROBES_MAX && socket.exists() {

@@ -41,6 +41,7 @@ pub(in crate::pluggable) fn to_publish(
     if !metadata.keys().any(|name| name.starts_with(NOTE)) {
         return metadata;
     }
+
     let mut properties = BTreeMap::new();
     for (name, value) in metadata {
         match name.strip_prefix(RECEIVED) {

@@ -71,6 +71,7 @@ impl Planner<'_> {
                     && self.admits(gateway, listener, &route.namespace)
             },
         )?;
+
         let hostnames = items(&spec["hostnames"]);
         narrow(
             Reason::NoMatchingListenerHostname,

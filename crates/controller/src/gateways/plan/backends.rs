@@ -41,12 +41,14 @@ impl Planner<'_> {
         } else {
             format!("{id}.{namespace}")
         };
+
         // Pods look for an endpoint first, and would call it with its credentials.
         if self.endpoint(gateway, &Key::new(ENDPOINT, gateway_namespace, &address)).is_ok() {
             return Err(Reason::RefNotPermitted.because(format!(
                 "the Gateway has an HTTPEndpoint with the name of the app {address}"
             )));
         }
+
         if namespace != gateway_namespace {
             // Such a grant opens the app to all apps of that namespace, which is more than a route has asked for.
             route.advice = format!(
@@ -77,6 +79,7 @@ impl Planner<'_> {
         if !cluster.served.contains(namespace) || !is_app_id(&key.name) {
             return None;
         }
+
         let exists = |id: &str| {
             let sidecars =
                 cluster.get(&Key::new(SERVICE, namespace, &format!("{id}{SIDECARS_SUFFIX}")));
@@ -85,6 +88,7 @@ impl Planner<'_> {
         if let Some(id) = key.name.strip_suffix(SIDECARS_SUFFIX).filter(|id| exists(id)) {
             return Some(id);
         }
+
         let is_app = match cluster.get(key) {
             None => exists(&key.name),
             Some(service) => {
@@ -110,6 +114,7 @@ impl Planner<'_> {
             return Err(Reason::InvalidKind
                 .because(format!("{key} is an ExternalName: use an HTTPEndpoint")));
         }
+
         if service["metadata"]["labels"][ENABLED_ANNOTATION] == "true"
             && key.name.ends_with(SIDECARS_SUFFIX)
         {
@@ -117,6 +122,7 @@ impl Planner<'_> {
             return Err(Reason::BackendNotFound
                 .because(format!("{key} is that of sidecars which Outrigger does not serve")));
         }
+
         let port = port_of(service, number).ok_or_else(|| {
             Reason::BackendNotFound.because(format!("{key} has no TCP port {number}"))
         })?;
@@ -131,6 +137,7 @@ impl Planner<'_> {
             return Err(Reason::UnsupportedProtocol
                 .because(format!("{key} has a BackendTLSPolicy, which is not supported")));
         }
+
         let is_http2 = match text(&port["appProtocol"]).to_ascii_lowercase().as_str() {
             "kubernetes.io/h2c" | "grpc" => true,
             "" | "http" | "kubernetes.io/ws" => is_grpc,
@@ -139,6 +146,7 @@ impl Planner<'_> {
                     .because(format!("the appProtocol {other} of {key} is not supported")));
             }
         };
+
         // By its own address, the Service follows its pods even while the controller is down.
         let address = text(&service["spec"]["clusterIP"]);
         let url = if is_headless(service) {

@@ -99,6 +99,7 @@ impl Planner<'_> {
                 let why =
                     format!("it would serve {path} without the policy of {}", routes[guard].key);
                 self.report_dropped(&routes[rival], &why);
+
                 let mut block = Route {
                     key: routes[guard].key.clone(),
                     name: format!("{CLOSED}{}", routes.len()),
@@ -107,6 +108,7 @@ impl Planner<'_> {
                     needs: Files::new(),
                     ..routes[rival].clone()
                 };
+
                 // Where the guarded rule is served too, it must win.
                 LAST_RANK.clone_into(&mut block.resolved.rank);
                 if round < NARROW_ROUNDS_MAX
@@ -122,6 +124,7 @@ impl Planner<'_> {
                     *rule = replacement;
                 }
             }
+
             if !has_changed {
                 break;
             }

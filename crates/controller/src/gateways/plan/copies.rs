@@ -45,6 +45,7 @@ impl Planner<'_> {
                 self.write(key, Change::Delete(secret.clone()));
             }
         }
+
         // So that they are uninstalled with it.
         let controller =
             cluster.get(&Key::new(DEPLOYMENT, &cluster.own_namespace, &cluster.own_name));

@@ -50,12 +50,14 @@ impl Planner<'_> {
             if has_files || files.is_none() && is_invalid {
                 files = self.good_or_kept(object, POLICY.name, files);
             }
+
             self.report_extension(key, object, refusal, files.is_some());
             if let Some(files) = files {
                 let local_only = self.check_as_guest(key, &files).err();
                 self.policies.insert(key.clone(), Policy { files, local_only });
             }
         }
+
         for (key, object) in cluster.all(COMPOSITION) {
             let (spec, refusal) = self.version_in_force(key, object, Self::check_composition);
             self.report_extension(key, object, refusal, spec.is_some());
@@ -95,6 +97,7 @@ impl Planner<'_> {
         if is_in_force && let Some(refusal) = &mut refusal {
             refusal.note_last_good();
         }
+
         let refusal = refusal.as_ref();
         let wanted = [
             condition("Accepted", refusal.filter(|refusal| refusal.reason != Reason::FileNotFound)),
@@ -104,6 +107,7 @@ impl Planner<'_> {
             ),
             condition("Ready", refusal),
         ];
+
         let status = json!({
             "conditions": self.conditions(&wanted, object, &object["status"]),
             "observedGeneration": object["metadata"]["generation"],
@@ -127,6 +131,7 @@ impl Planner<'_> {
             let folder = add_folder(&mut files, FILES_FOLDER, name, content);
             *field = format!("{FILES_FOLDER}/{folder}/{entry}").into();
         }
+
         files.extend(document_of(key, &spec));
         self.compiler.check(&files)?;
         Ok(files)
@@ -145,6 +150,7 @@ impl Planner<'_> {
                     "cannot have apiKey: it would accept the keys of that namespace",
                 ));
             }
+
             let of_login = document.policy_options().external_auth.map(|auth| auth.url);
             let of_keys =
                 policy.jwt.as_ref().map(|jwt| jwt.jwks_url.as_ref().unwrap_or(&jwt.issuer));
@@ -163,12 +169,14 @@ impl Planner<'_> {
         if url.scheme_str() == Some("https") {
             return true;
         }
+
         let labels = Vec::from_iter(url.host().unwrap_or_default().split('.'));
         let ([name, namespace, "svc"] | [name, namespace, "svc", "cluster", "local"]) = labels[..]
         else {
             return false;
         };
         let service = Key::new(SERVICE, namespace, name);
+
         // Parsers differ on where a login ends, and so on the host.
         !url.to_string().contains('@')
             && self.cluster.permits(policy, &service)
@@ -193,6 +201,7 @@ impl Planner<'_> {
             );
             return Err(Reason::InvalidKind.because(why));
         };
+
         let policy = self.usable(gateway, &key, self.policies.get(&key))?;
         if key.namespace != gateway.key.namespace
             && let Some(refusal) = &policy.local_only

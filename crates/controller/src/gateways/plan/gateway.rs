@@ -37,6 +37,7 @@ impl Planner<'_> {
         };
         let (settings, refusal) = self.choose_version(&mut gateway, of_class);
         self.add_listeners(&mut gateway);
+
         let files = self.routes(&mut gateway);
         let app = StorageName::new(&key.namespace, &gateway.id);
         let of_pod = self.cluster.refusals.get(&app).map(|why| Reason::Invalid.because(why));
@@ -48,6 +49,7 @@ impl Planner<'_> {
             let objects = workload::objects(&gateway, &settings, &self.cluster.connection);
             obstacle = self.maintain(&gateway, objects).err().or(obstacle);
         }
+
         // The pods of a stranger's Deployment of this name must not get the keys.
         let deployment = Key::new(DEPLOYMENT, &key.namespace, &gateway.id);
         if self.cluster.get(&deployment).is_none() || self.owned(&gateway, DEPLOYMENT).is_some() {
@@ -83,6 +85,7 @@ impl Planner<'_> {
             );
             return (None, Some(Reason::Invalid.because(why)));
         }
+
         let mut current = document(gateway.object);
         // Beside the metadata, of which a last good version keeps only the identity.
         current["annotations"] = workload::annotations(gateway.object);
@@ -119,6 +122,7 @@ impl Planner<'_> {
                 .because(format!("these listeners are not valid: {}", refused.join(", ")))
                 .as_condition("Accepted", refused.len() < gateway.listeners.len())
         };
+
         let deployment = self.owned(gateway, DEPLOYMENT);
         let has_pod = deployment
             .is_some_and(|deployment| deployment["status"]["availableReplicas"].as_u64() > Some(0));
@@ -135,6 +139,7 @@ impl Planner<'_> {
             let unassigned = addresses.is_empty().then(|| Reason::AddressNotAssigned.because(why));
             obstacle.or_else(|| pending.clone()).or(unassigned)
         };
+
         let wanted = [accepted, condition("Programmed", unprogrammed.as_ref())];
         let listeners = gateway.listeners.iter();
         let listeners: Value = listeners
@@ -154,6 +159,7 @@ fn check(version: &Value) -> Result<Settings, Refusal> {
         let why = "addresses is not supported: ask your load balancer for one in infrastructure.annotations";
         return Err(Reason::UnsupportedAddress.because(why));
     }
+
     let unsupported = [
         ("tls.backend", &spec["tls"]["backend"]["clientCertificateRef"]),
         ("backendTLS", &spec["backendTLS"]["clientCertificateRef"]),
@@ -165,6 +171,7 @@ fn check(version: &Value) -> Result<Settings, Refusal> {
     {
         return Err(Reason::Invalid.because(format!("{field} is not supported")));
     }
+
     // A mistyped port would leave the intended one open.
     for entry in items(&spec["tls"]["frontend"]["perPort"]) {
         let port = &entry["port"];

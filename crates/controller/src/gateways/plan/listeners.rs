@@ -91,6 +91,7 @@ impl Planner<'_> {
         );
         let mut accepted =
             Vec::from_iter(listeners.iter_mut().filter(|listener| listener.refusal.is_none()));
+
         // Each is checked with those before it, and ACME needs one for HTTP.
         accepted.sort_by_key(|listener| listener.spec["protocol"] != "HTTP");
         let mut served = Vec::new();
@@ -125,6 +126,7 @@ impl Planner<'_> {
         if spec["protocol"] == "HTTP" {
             return Some(translated);
         }
+
         let mut folder = |reference: &Value, material: &Material| {
             let content = self.material(gateway, reference, material, unresolved)?;
             Some(json!({"name": add_folder(files, TLS_FOLDER, text(&reference["name"]), content)}))
@@ -143,6 +145,7 @@ impl Planner<'_> {
             tls["frontendValidation"] = pick(validation, &["mode"]);
             tls["frontendValidation"]["caCertificateRefs"] = authorities.into();
         }
+
         let references = items(&spec["tls"]["certificateRefs"]);
         let certificates = Vec::from_iter(
             references.iter().filter_map(|reference| folder(reference, &CERTIFICATE)),
@@ -150,6 +153,7 @@ impl Planner<'_> {
         if certificates.is_empty() && !references.is_empty() {
             return None;
         }
+
         tls["certificateRefs"] = certificates.into();
         if let Some(name) =
             tls.get_mut("options").and_then(|options| options.get_mut(ACME_AUTHORITY))
@@ -175,6 +179,7 @@ impl Planner<'_> {
                 .wrong_kind
                 .because(format!("{reference} is not of a kind that has certificates"))),
         };
+
         let (key, object) = match resolved {
             Ok(target) => target,
             Err(refusal) => {
@@ -187,6 +192,7 @@ impl Planner<'_> {
         let has_revocations =
             material.entries == AUTHORITY.entries && content.contains_key("ca.crl");
         content.retain(|name, _| material.entries.contains(&name.as_str()));
+
         let is_valid = !has_revocations
             && content.len() == material.entries.len()
             && (material.is_valid)(&content);
@@ -218,12 +224,14 @@ impl Planner<'_> {
             }
             _ => Condition::new("Conflicted", false, "NoConflicts", ""),
         };
+
         let wanted = [
             condition("Accepted", refusal),
             conflicted,
             condition("ResolvedRefs", unresolved),
             condition("Programmed", if listener.is_served { pending } else { invalid.as_ref() }),
         ];
+
         let before = items(&gateway["status"]["listeners"])
             .iter()
             .find(|status| status["name"] == listener.name());
@@ -260,6 +268,7 @@ impl Listener {
         kinds.retain(|kind| {
             allowed.is_empty() || allowed.iter().any(|reference| is_kind(reference, kind))
         });
+
         let unknown =
             allowed.iter().find(|reference| !kinds.iter().any(|kind| is_kind(reference, kind)));
         let unresolved = unknown.map(|reference| {

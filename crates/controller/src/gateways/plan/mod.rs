@@ -111,6 +111,7 @@ pub(super) fn plan(cluster: &Cluster, compiler: &mut Compiler) -> Plan {
     for (key, gateway) in cluster.all(GATEWAY) {
         planner.gateway(key, gateway);
     }
+
     planner.write_copies();
     planner.report_routes();
     planner.plan
@@ -136,6 +137,7 @@ impl<'a> Planner<'a> {
             });
             self.write(&default, Change::Create(class));
         }
+
         for (key, class) in cluster.all(CLASS) {
             if class["spec"]["controllerName"] == CONTROLLER {
                 let wanted = [condition("Accepted", check_class(class).err().as_ref())];

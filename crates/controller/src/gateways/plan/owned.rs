@@ -61,6 +61,7 @@ impl<'a> Planner<'a> {
                 return Err(Reason::NoResources.because(why));
             }
         }
+
         for (kind, wanted) in objects {
             if let Some(change) = change(kind, wanted, self.owned(gateway, kind)) {
                 self.plan.writes.push(Write {
@@ -79,6 +80,7 @@ fn change(kind: Kind, mut wanted: Value, existing: Option<&Value>) -> Option<Cha
     // Its removal would scale to one pod.
     applied["spec"].as_object_mut()?.remove("replicas");
     wanted["metadata"]["annotations"][APPLIED] = applied.to_string().into();
+
     let Some(existing) = existing else {
         if kind == DEPLOYMENT && wanted["spec"]["replicas"].is_null() {
             wanted["spec"]["replicas"] = FIRST_REPLICAS.into();
@@ -88,6 +90,7 @@ fn change(kind: Kind, mut wanted: Value, existing: Option<&Value>) -> Option<Cha
     if contains(existing, &wanted) {
         return None;
     }
+
     let before = text(&existing["metadata"]["annotations"][APPLIED]);
     add_removals(&mut wanted, &serde_json::from_str(before).unwrap_or_default());
     wanted["metadata"]["resourceVersion"] = existing["metadata"]["resourceVersion"].clone();

@@ -70,6 +70,7 @@ impl Route {
         if listeners.is_empty() {
             listeners.push(NO_LISTENER);
         }
+
         let parents: Value = listeners
             .into_iter()
             .map(|listener| json!({"name": gateway.key.name, "sectionName": listener}))

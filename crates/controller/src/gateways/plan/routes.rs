@@ -45,6 +45,7 @@ impl<'a> Planner<'a> {
                 .filter(|route| !route.rules.is_empty());
             Reverse(size_of_files(&files_of(gateway, admitted)))
         });
+
         let mut bytes_left = GATEWAY_BYTES_MAX;
         let mut routes = Vec::new();
         while let Some(mut candidates) = namespaces.pop() {
@@ -60,6 +61,7 @@ impl<'a> Planner<'a> {
             let mut bytes = size_of_files(
                 &of_namespace.iter().flat_map(|route| route.files(gateway)).collect(),
             );
+
             // Closed rules may exceed the share by half. They cannot be left out, except together with the open ones.
             if bytes > share + share / 2 {
                 of_namespace.iter_mut().for_each(|route| self.withdraw(route));
@@ -68,6 +70,7 @@ impl<'a> Planner<'a> {
             bytes_left -= bytes.min(share);
             routes.extend(of_namespace);
         }
+
         if gateway.files.is_empty() {
             return Ok(Files::new());
         }
@@ -88,12 +91,14 @@ impl<'a> Planner<'a> {
                     .enumerate()
                     .filter(|(_, parent)| target(parent).as_ref() == Some(gateway.key)),
             );
+
             let is_orphan = parent_refs.iter().all(|parent| {
                 target(parent).is_some_and(|target_key| cluster.get(&target_key).is_none())
             });
             if parents.is_empty() && !is_orphan {
                 continue;
             }
+
             let mut route = self.translate_route(gateway, key, object, &object["spec"]);
             if !self.is_admitted(gateway, key) {
                 route.rules.clear();
@@ -136,6 +141,7 @@ impl<'a> Planner<'a> {
         if resolved_refs.holds {
             resolved_refs.message.clone_from(&route.advice);
         }
+
         let mut refusal = None;
         if self.is_admitted(gateway, key) {
             refusal = self.fit(gateway, &route, budget).err();
@@ -143,6 +149,7 @@ impl<'a> Planner<'a> {
                 *self.valid_routes.entry(key.clone()).or_insert(true) &= refusal.is_none();
             }
         }
+
         if let Some(refusal) = &mut refusal {
             let earlier = last_good::read(object)
                 .map(|last_good| self.translate_route(gateway, key, object, &last_good["spec"]))
@@ -152,6 +159,7 @@ impl<'a> Planner<'a> {
             }
             route = self.substitute(gateway, route, earlier);
         }
+
         let spec = json!({"hostnames": route.hostnames, "rules": route.rules});
         let mut listeners = BTreeSet::new();
         for (index, parent) in &parents {
@@ -159,6 +167,7 @@ impl<'a> Planner<'a> {
             if let Ok(attachment) = &attachment {
                 listeners.extend(attachment.listeners.iter().copied());
             }
+
             let accepted = match (&attachment, &refusal) {
                 (_, Some(refusal)) | (Err(refusal), None) => condition("Accepted", Some(refusal)),
                 (Ok(attachment), None) => {
@@ -171,6 +180,7 @@ impl<'a> Planner<'a> {
                 .or_default()
                 .insert(*index, vec![accepted, resolved_refs.clone()]);
         }
+
         for index in listeners {
             let listener = &mut gateway.listeners[index];
             listener.attached_routes += usize::from(refusal.is_none());

@@ -76,6 +76,7 @@ impl Planner<'_> {
                 filters.push(filter);
             }
         }
+
         let mut backends = Vec::new();
         for reference in items(&rule["backendRefs"]) {
             let backend =
@@ -89,6 +90,7 @@ impl Planner<'_> {
             backend["filters"] = reference["filters"].clone();
             backends.push(without_empty_fields(&backend));
         }
+
         let mut translated = without(rule, &["filters", "backendRefs"]);
         translated["filters"] = filters.into();
         translated["backendRefs"] = backends.into();
@@ -111,6 +113,7 @@ impl Planner<'_> {
             return Err(Reason::InvalidKind.because(why));
         };
         self.permit(&route.key, &key)?;
+
         let port = &reference["port"];
         let name = if key.kind == COMPOSITION {
             return self.use_composition(gateway, route, &key);

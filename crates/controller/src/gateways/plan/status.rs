@@ -112,6 +112,7 @@ impl Planner<'_> {
             if self.valid_routes.get(key) == Some(&true) {
                 self.keep_as_last_good(key, route, document(route));
             }
+
             let previous = &route["status"]["parents"];
             let is_own = |entry: &Value| entry["controllerName"] == CONTROLLER;
             let mut ours = Vec::new();

@@ -84,6 +84,7 @@ impl Settings {
                     .to_owned(),
             );
         }
+
         let mut passed_on =
             members(&infrastructure["labels"]).chain(members(&infrastructure["annotations"]));
         if let Some((name, _)) = passed_on.find(|(name, _)| is_ours(name)) {
@@ -91,6 +92,7 @@ impl Settings {
                 "infrastructure cannot have {name}: settings go into metadata.annotations"
             ));
         }
+
         let mut settings = Self {
             replicas: None,
             service_type: "LoadBalancer".to_owned(),
@@ -98,6 +100,7 @@ impl Settings {
             has_proxy_protocol: false,
             flags: Vec::new(),
         };
+
         let annotations = &version["annotations"];
         for (name, value) in members(annotations) {
             // With a mistyped service type, for one, a private gateway would get a public address.
@@ -105,6 +108,7 @@ impl Settings {
                 return invalid(format!("the annotation {name} is unknown, or cannot be {value}"));
             }
         }
+
         if settings.has_proxy_protocol && annotations[TRUSTED_PROXIES].is_null() {
             return invalid(format!("the annotation {PROXY_PROTOCOL} needs {TRUSTED_PROXIES}"));
         }
@@ -149,6 +153,7 @@ pub(super) fn objects(
     if ports.is_empty() {
         return Vec::new();
     }
+
     let selector = json!({"matchLabels": {OWN_LABEL: gateway.id}});
     let port = |number: u64| json!({"name": format!("port-{number}"), "port": number, "targetPort": number});
     let ports: Value = ports.into_iter().map(port).collect();
@@ -158,6 +163,7 @@ pub(super) fn objects(
         // Keeps the addresses of clients, which policies go by.
         service["externalTrafficPolicy"] = "Local".into();
     }
+
     let mut deployment = json!({
         "selector": selector,
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0}},
@@ -235,6 +241,7 @@ fn container(id: &str, settings: &Settings, connection: &Connection) -> Value {
         format!("--dapr-graceful-shutdown-seconds={DRAIN_SECONDS}"),
     ];
     args.extend_from_slice(&settings.flags);
+
     let probe = |path: &str, period: u32, failures: u32| json!({"httpGet": {"path": path, "port": HEALTH_PORT}, "periodSeconds": period, "timeoutSeconds": 3, "failureThreshold": failures});
     json!({
         "name": "gateway",

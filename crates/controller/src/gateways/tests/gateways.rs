@@ -25,6 +25,7 @@ async fn a_gateway_is_programmed_once_it_has_a_pod_and_an_address() {
     assert_eq!(summary(status(&scene)), "Accepted !Programmed:Pending");
     scene.put(DEPLOYMENT, OBJECTS, "status: {availableReplicas: 1}");
     assert_eq!(summary(status(&scene)), "Accepted !Programmed:AddressNotAssigned");
+
     scene.put(SERVICE, OBJECTS, "status: {loadBalancer: {ingress: [{hostname: lb.test}]}}");
     assert_eq!(summary(status(&scene)), "Accepted Programmed");
     assert_eq!(status(&scene)["addresses"], json!([{"type": "Hostname", "value": "lb.test"}]));
@@ -43,6 +44,7 @@ async fn objects_follow_the_gateway_and_keep_what_others_have_added() {
     scene.put(DEPLOYMENT, OBJECTS, "spec: {replicas: 7}, metadata: {labels: {theirs: kept}}");
     scene.put(GATEWAY, "edge/main", "spec: {infrastructure: {labels: {team: tea}}}");
     assert_eq!(scene.get(SERVICE, OBJECTS)["metadata"]["labels"]["team"], "tea");
+
     scene.put(GATEWAY, "edge/main", "spec: {infrastructure: null}");
     scene.listeners(&["{name: other, port: 81, protocol: HTTP}"]);
     let deployment = scene.get(DEPLOYMENT, OBJECTS);
@@ -154,6 +156,7 @@ async fn a_certificate_outlasts_a_broken_secret_but_not_its_grant() {
         "Accepted !ResolvedRefs:RefNotPermitted !Programmed:Invalid"
     );
     assert!(scene.plan.referred.is_empty() && scene.files().is_empty());
+
     scene.grant(GATEWAY, "edge", SECRET, "shop/site");
     assert!(scene.has_file_with(&certificate));
     scene.put(SECRET, "shop/site", "data: {tls.key: YnJva2Vu}");
@@ -179,6 +182,7 @@ async fn there_is_no_way_around_client_certificates() {
         "spec: {tls: {frontend: {default: {validation: {caCertificateRefs: [{name: partners}]}}}}}",
     );
     assert_eq!([scene.ask("https://a:443/"), scene.ask("http://a:80/")], ["no listener", "404"]);
+
     scene.put(CONFIG_MAP, "edge/partners", &format!("data: {}", json!({"ca.crt": certificate})));
     assert_eq!([scene.ask("https://a:443/"), scene.ask("http://a:80/")], [WEB_URL, "404"]);
     let documents = crate::gateways::compiler::parse("".as_ref(), scene.files()).unwrap();

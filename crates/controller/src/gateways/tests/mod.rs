@@ -73,6 +73,7 @@ impl Scene {
             connection: Default::default(),
             now: Wall(0),
         };
+
         let mut scene =
             Self { cluster, compiler: Compiler::new(&world), world, plan: Plan::default() };
         scene.put(SERVICE, "edge/web", "spec: {clusterIP: 10.0.0.1, ports: [{port: 80}]}");
@@ -143,6 +144,7 @@ impl Scene {
             if self.plan.writes.is_empty() {
                 return;
             }
+
             for Write { key, change, .. } in &self.plan.writes {
                 let patch = match change {
                     Change::Create(patch) | Change::Patch(patch) | Change::Status(patch) => {
@@ -180,11 +182,13 @@ impl Scene {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, content).unwrap();
         }
+
         let (resources, issues) = outrigger_resources::load(&[folder.path().to_owned()]);
         assert!(
             issues.iter().all(|it| it.severity != outrigger_resources::Severity::Error),
             "{issues:?}"
         );
+
         let documents = Vec::from_iter(resources.iter().map(|it| match &it.body {
             Body::Gateway(document) if document.spec.is_ok() => &**document,
             other => panic!("{other:?}"),
@@ -212,6 +216,7 @@ impl Scene {
         if backend.starts_with("_missing") || winner["policy"] == "_closed" {
             return "500".to_owned();
         }
+
         let service = table.services().find(|it| it.name == backend);
         let target = service.map_or(backend, |it| it.base.as_str());
         winner["policy"].as_str().map_or(target.to_owned(), |policy| format!("{policy}, {target}"))

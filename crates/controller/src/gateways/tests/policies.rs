@@ -33,6 +33,7 @@ async fn a_rule_has_a_good_version_of_its_policy_or_is_closed() {
         assert_eq!(*scene.files(), good);
     }
     assert_eq!(scene.ask("http://a/admin"), GUARDED);
+
     scene.delete(POLICY, "edge/staff");
     assert_eq!(
         ["http://a/admin", "http://a/ADMIN", "http://a/"].map(|it| scene.ask(it)),
@@ -94,6 +95,7 @@ async fn ways_around_a_guard_are_closed() {
         scene.delete(HTTP_ROUTE, "edge/admin");
         assert_eq!(scene.route_status("edge/all"), "Accepted ResolvedRefs");
     }
+
     let mut scene = scene();
     scene.route("edge/admin", &guarded());
     scene.route(
@@ -137,10 +139,12 @@ async fn files_come_from_one_config_map_and_nowhere_else() {
     };
     let item = r#"{"get": {"responses": {}}}"#;
     let word = "syntax = 'proto3'; message Word {}";
+
     // It lies beside the folder in which the compiler checks files.
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("outside.json"), item).unwrap();
     fs::write(outside.path().join("outside.proto"), word).unwrap();
+
     let folder = outside.path().file_name().unwrap().display();
     for (spec, good, bad) in [
         (
@@ -162,6 +166,7 @@ async fn files_come_from_one_config_map_and_nowhere_else() {
         };
         scene.put(CONFIG_MAP, "edge/api", &data(&good));
         assert_eq!(error(&scene), "");
+
         scene.put(CONFIG_MAP, "edge/api", &data(&bad));
         assert!(
             error(&scene).contains("outside.") && scene.has_file_with(&good),
@@ -172,6 +177,7 @@ async fn files_come_from_one_config_map_and_nowhere_else() {
         scene.delete(CONFIG_MAP, "edge/api");
         assert_eq!(scene.ask("http://a/admin"), "500");
     }
+
     let mut scene = Scene::new();
     scene.put(
         POLICY,

@@ -11,6 +11,7 @@ async fn listeners_choose_their_routes() {
     scene.put(NAMESPACE, "shop", "metadata: {labels: {team: tea}}");
     scene.route("shop/all", TO_WEB);
     scene.put(HTTP_ROUTE, "shop/all", "spec: {hostnames: [a.shop.test]}");
+
     let excluded = "!Accepted:NotAllowedByListeners";
     for (fields, expected) in [
         ("allowedRoutes: {}", excluded),
@@ -106,6 +107,7 @@ async fn mirrors_and_compositions_need_grants_too() {
     scene.route("shop/r", "filters: [{type: RequestMirror, requestMirror: {backendRef: {name: web, namespace: edge, port: 80}}}]");
     assert_eq!(scene.route_status("shop/r"), "Accepted !ResolvedRefs:RefNotPermitted");
     assert_eq!(scene.table().services().count(), 0);
+
     scene.route("shop/r", "backendRefs: [{group: outrigger.dev, kind: Composition, name: page}]");
     for (app, expected) in [
         ("orders.edge", "!ResolvedRefs:RefNotPermitted"),
@@ -119,6 +121,7 @@ async fn mirrors_and_compositions_need_grants_too() {
         );
         assert_eq!(scene.route_status("shop/r"), format!("Accepted {expected}"));
     }
+
     assert!(
         scene
             .files()
@@ -145,6 +148,7 @@ async fn the_entries_of_other_controllers_stay() {
         "spec: {{parentRefs: [{{name: theirs}}, {{name: main}}, {{name: main, port: 81}}], rules: [{{{TO_WEB}}}]}}"
     );
     scene.put(GRPC_ROUTE, "edge/r", &format!("{spec}, status: {{parents: [{theirs}]}}"));
+
     let parents =
         |scene: &Scene| items(&scene.get(GRPC_ROUTE, "edge/r")["status"]["parents"]).to_vec();
     let mut all = parents(&scene);
@@ -154,6 +158,7 @@ async fn the_entries_of_other_controllers_stay() {
         ["", "Accepted ResolvedRefs", "!Accepted:NoMatchingParent ResolvedRefs"]
     );
     assert_eq!(scene.table().services().next().unwrap().name, "web_edge_80_h2c");
+
     all.reverse();
     scene.put(GRPC_ROUTE, "edge/r", &format!("status: {{parents: {}}}", json!(all)));
     assert_eq!(parents(&scene), all);
@@ -186,6 +191,7 @@ async fn a_namespace_that_fills_the_gateway_costs_only_its_own_routes() {
             &format!("matches: [{{path: {{value: /{namespace}}}}}], {filters}, {TO_WEB}"),
         );
     }
+
     for (path, bytes) in [("shop/api", 3 << 20), ("edge/api", 1 << 20)] {
         let object = scene.cluster.objects.get_mut(&key(CONFIG_MAP, path)).unwrap();
         Arc::make_mut(object)["data"]["padding"] = "x".repeat(bytes).into();

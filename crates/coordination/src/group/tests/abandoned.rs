@@ -40,6 +40,7 @@ async fn a_group_is_forgotten_a_day_after_its_last_member() {
     let mut workers = [Worker::new("w", 5)];
     f.work(&mut workers, SECOND).await;
     assert_eq!(f.rows().await, [21, 21, 65]);
+
     // Long enough to mark all of them as abandoned, and too short to remove any.
     f.world.sleep(10 * SECOND).await;
     for name in 0..10 {
@@ -58,6 +59,7 @@ async fn a_group_is_forgotten_a_day_after_its_last_member() {
     for name in 0..20 {
         f.create(&format!("newest-{name}")).await;
     }
+
     let gone = f.groups.status("old-04", f.within(SECOND)).await.unwrap_err();
     assert_eq!(gone, GroupError::NotFound("old-04".to_owned()));
     assert_eq!(f.groups.status("old-03", f.within(SECOND)).await.unwrap().slots.len(), 3);
@@ -82,6 +84,7 @@ async fn full_store_frees_the_slots_of_abandoned_groups() {
         };
         f.groups.transact(f.within(SECOND), body).await.unwrap();
     }
+
     let create = async |name: &str, slots: u32| {
         let joining = Joining { slots, ..Joining::new(name, "w") };
         f.groups
@@ -91,6 +94,7 @@ async fn full_store_frees_the_slots_of_abandoned_groups() {
     };
     assert_eq!(create("small", 1).await, Ok(1));
     assert_eq!(create("large", SLOTS_MAX).await, Err(GroupError::TooManySlots));
+
     let resized = f.groups.resize("small", SLOTS_MAX, f.within(SECOND)).await;
     assert_eq!(resized, Err(GroupError::TooManySlots));
     assert_eq!(f.groups.status("small", f.within(SECOND)).await.unwrap().slots.len(), 1);

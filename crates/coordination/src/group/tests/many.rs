@@ -17,6 +17,7 @@ async fn reads_until_settled(members: usize) -> usize {
     let mut workers: Vec<Worker> =
         (0..members).map(|at| Worker::new(&format!("w{at}"), slots)).collect();
     f.world.sleep(SECOND).await;
+
     let began = f.world.mono();
     join_all(workers.iter_mut().map(|worker| async {
         while worker.running.len() < 2 {
@@ -26,6 +27,7 @@ async fn reads_until_settled(members: usize) -> usize {
     .await;
     let took = f.world.mono().since(began);
     assert!(took < 2 * SECOND, "{members} members settled after {took:?}");
+
     let status = f.status().await;
     assert!(status.members.iter().all(|member| member.slots == 2));
     read.reads.load(Ordering::SeqCst)

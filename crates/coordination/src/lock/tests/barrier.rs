@@ -28,11 +28,13 @@ async fn parties_pass_together_in_each_generation() {
             assert_eq!(f.locks.space.engine().status().revision, revision + 1);
             passed
         };
+
         let (a, b, c) = tokio::join!(f.arrive("a", 3), f.arrive("b", 3), last);
         let all = [a.unwrap(), b.unwrap(), c.unwrap()];
         assert!(
             all.iter().all(|one| one.generation == all[0].generation && one.generation > before)
         );
+
         let mut places = all.map(|one| one.place);
         places.sort_unstable();
         assert_eq!(places, [0, 1, 2]);
@@ -65,9 +67,11 @@ async fn a_party_that_leaves_is_not_counted() {
         };
         tokio::join!(first, second)
     };
+
     let (earlier, (first, second)) = tokio::join!(f.arrive("a", 2), again);
     assert_eq!(earlier, Err(LockError::TimedOut));
     assert_eq!(first.unwrap().generation, second.unwrap().generation);
+
     for invalid in [0, 1, 1_001] {
         assert_eq!(f.arrive("a", invalid).await, Err(LockError::Parties(invalid)));
     }
@@ -85,6 +89,7 @@ async fn concurrent_arrivals_pass_in_full_generations() {
         #[expect(clippy::disallowed_methods, reason = "a test's own task")]
         arrivals.push(tokio::spawn(arriving));
     }
+
     let mut generations = std::collections::BTreeMap::<u64, Vec<u32>>::new();
     for one in arrivals {
         let passed = one.await.unwrap();
@@ -115,6 +120,7 @@ async fn a_party_counts_while_it_waits_and_not_once_killed() {
             () = tokio::task::yield_now() => {}
         }
     }
+
     // The party neither renews nor withdraws its arrival.
     std::mem::forget(killed);
     f.world.sleep(30 * MINUTE).await;

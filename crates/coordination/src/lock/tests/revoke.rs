@@ -29,6 +29,7 @@ async fn a_revoked_lock_has_no_valid_token_and_stays_taken_until_it_expires() {
         LockRequest { mode: Mode::Permit { of: 1 }, ..request("permit", "a") },
         LockRequest { session: Some(session.id.clone()), ..request("session", "a") },
     ];
+
     let mut tokens = Vec::new();
     for request in &requests {
         tokens.push(f.try_acquire(request).await.unwrap().token);

@@ -38,6 +38,7 @@ async fn a_lock_is_held_as_long_as_its_session_lives() {
         assert!(f.renew(&session).await);
         assert!(f.try_acquire(&request("r", "b")).await.is_none());
     }
+
     // Renewing the lock itself has no effect.
     let renewed = f.locks.renew("r", "a", None, SECOND, f.within(SECOND)).await.unwrap().unwrap();
     assert_eq!(renewed.token, held.token);
@@ -49,6 +50,7 @@ async fn a_lock_is_held_as_long_as_its_session_lives() {
         Fence::lock(f.locks.clone(), "r", held.token).holds::<LockError>(&tx).await
     };
     assert!(f.locks.transact(f.within(SECOND), body).await.unwrap());
+
     let began = f.world.mono();
     let next = f.acquire(&request("r", "b")).await.unwrap();
     assert!(f.world.mono().since(began) <= 2 * SECOND);
@@ -69,6 +71,7 @@ async fn closing_a_session_moves_all_its_queues_at_once() {
         f.try_acquire(&under(&session, resource, "a")).await.unwrap();
     }
     assert_eq!(f.release("r3", "a").await, Released::Free);
+
     let one = f.wait_in_queue(under(&other, "r1", "b")).await;
     let two = f.wait_in_queue(request("r2", "b")).await;
     let began = f.world.mono();

@@ -17,6 +17,7 @@ async fn sole_shared_holder_upgrades_at_once() {
     // The waiter waits for this owner anyway.
     let second = f.try_acquire(&upgrade("a")).await.unwrap();
     assert_eq!(second.depth, 2);
+
     // Other holders may have had the first token, too.
     assert!(second.token > first.token);
     assert!(f.try_acquire(&shared("r", "b")).await.is_none());
@@ -35,6 +36,7 @@ async fn an_upgrade_comes_before_the_queue() {
     let other = f.try_acquire(&shared("r", "b")).await.unwrap();
     let writer = f.wait_in_queue(request("r", "w")).await;
     assert!(f.try_acquire(&upgrade("a")).await.is_none());
+
     let upgraded = f.wait_in_queue(upgrade("a")).await;
     assert_eq!(f.waiting("r").await, ["a", "w"]);
     assert_eq!(f.release("r", "b").await, Released::Free);

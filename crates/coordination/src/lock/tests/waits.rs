@@ -13,6 +13,7 @@ async fn request_that_lost_its_lock_unnoticed_waits_again() {
     f.try_acquire(&LockRequest { ttl: 60 * MINUTE, ..request("r", "a") }).await.unwrap();
     let b = f.wait_in_queue(request("r", "b")).await;
     let c = f.wait_in_queue(request("r", "c")).await;
+
     // The lock is granted to b and forcibly released before b has run.
     f.release("r", "a").await;
     f.locks.force("r", f.within(SECOND)).await.unwrap();
@@ -28,6 +29,7 @@ async fn queue_entry_is_renewed_or_expires_after_a_minute() {
     let f = fixture();
     let hours = |hours: u32| Deadline::after(&*f.world, hours * 60 * MINUTE);
     f.try_acquire(&LockRequest { ttl: 2 * 60 * MINUTE, ..request("r", "a") }).await.unwrap();
+
     // A queue entry of a process that was killed.
     let dead = Locks::new(f.locks.space.clone(), "locks");
     let pending = PendingRequest::new(&dead, &request("r", "dead"));
@@ -38,6 +40,7 @@ async fn queue_entry_is_renewed_or_expires_after_a_minute() {
             .unwrap()
             .is_none()
     );
+
     pending.disarm();
     let locks = f.locks.clone();
     let deadline = hours(3);
@@ -48,9 +51,11 @@ async fn queue_entry_is_renewed_or_expires_after_a_minute() {
         tokio::task::yield_now().await;
     }
     f.world.sleep(90 * SECOND).await;
+
     let c = f.wait_in_queue(request("r", "c")).await;
     assert_eq!(f.waiting("r").await, ["b", "c"]);
     assert_eq!(c.await.unwrap(), Err(LockError::TimedOut));
+
     f.world.sleep(60 * MINUTE).await;
     assert_eq!(f.waiting("r").await, ["b"]);
     still_waiting.await.unwrap().unwrap();

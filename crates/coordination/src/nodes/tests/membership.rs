@@ -29,6 +29,7 @@ impl Cluster {
             let mut membership = Membership::new(&names[index], HeartbeatSettings::default());
             let all = names.iter().zip(1..).map(|(name, incarnation)| (&**name, incarnation));
             membership.set_nodes(all, Mono(0));
+
             let check_at = index as u64 * 130;
             let inbox = Vec::new();
             let changes = Vec::new();
@@ -56,6 +57,7 @@ impl Cluster {
                 if self.now >= node.check_at {
                     node.changes.extend(node.membership.check(wall, mono));
                 }
+
                 for heartbeat in std::mem::take(&mut node.inbox) {
                     node.changes.extend(node.membership.receive(&heartbeat, wall, mono));
                 }
@@ -66,6 +68,7 @@ impl Cluster {
                     node.check_at = self.now + u64::try_from(pause).unwrap();
                 }
             }
+
             for (to, heartbeat) in sent {
                 let to: usize = to[1..].parse().unwrap();
                 let heartbeat = Heartbeat::read(&heartbeat.write()).unwrap();
@@ -100,6 +103,7 @@ fn a_stopped_node_is_suspected_within_three_seconds_and_comes_back_by_itself() {
     cluster.run(SECOND * 2);
     assert_eq!(cluster.changes(0), [("n2".to_owned(), false)]);
     assert_eq!(cluster.changes(1), [("n2".to_owned(), false)]);
+
     // The node was paused itself, so it suspects no other.
     assert_eq!(cluster.changes(2), []);
     assert_eq!(cluster.nodes[2].membership.faults(), 1);
@@ -160,12 +164,14 @@ fn heartbeats_of_unknown_nodes_and_old_incarnations_are_ignored() {
         ..Heartbeat::default()
     };
     membership.set_nodes([("a", 1), ("b", 5), ("old", 0)], Mono(0));
+
     let later = Mono(60_000_000_000);
     assert_eq!(
         membership.check(Wall(60_000), later).len(),
         1,
         "one without heartbeats is not judged"
     );
+
     for stranger in [heartbeat("b", 4), heartbeat("c", 1), heartbeat("old", 0), heartbeat("a", 1)] {
         assert_eq!(membership.receive(&stranger, Wall(60_000), later), None);
     }
@@ -186,6 +192,7 @@ fn heartbeats_per_node_are_bounded_in_a_large_cluster() {
     cluster.nodes[7].stopped = true;
     cluster.run(SECOND * 12);
     assert_eq!(cluster.changes(0), [("n7".to_owned(), true)]);
+
     // Most nodes leave: the rest exchange heartbeats every second again, and suspect no other meanwhile.
     let left: Vec<String> = (0..5).map(|index| format!("n{index}")).collect();
     for node in &mut cluster.nodes[..5] {

@@ -67,6 +67,7 @@ fn measure(detection: Detection) -> (f64, f64, f64) {
             running += u64::from(!paused);
         }
         detector.record_heartbeat(at(*now));
+
         // The detection time if the node died now. On average it would die half an interval after its last heartbeat.
         if index % 1_000 == 999 {
             let late = (0..).map(|step| step * 10).find(|late| detector.is_suspect(at(now + late)));
@@ -86,6 +87,7 @@ fn detectors_on_the_same_trace() {
         Detection::Accrual(Accrual { pause, ..Accrual::every(interval) })
     };
     let time_out = |seconds| Detection::TimeOut(Duration::from_secs(seconds));
+
     // With a tolerance of one lost heartbeat, two lost in a row cause a suspicion, nine times a day; a Unix socket
     // loses none.
     // Columns: false suspicions a day, most of them for a running node, and the time until a death is detected.

@@ -71,6 +71,7 @@ async fn a_heartbeat_is_answered_before_the_lifetime_ends() {
     f.store.unavailable.store(false, SeqCst);
     f.sessions.renew(&session.id, f.within(SECOND)).await.unwrap();
     f.store.unavailable.store(true, SeqCst);
+
     let began = f.world.mono();
     let suspecting = async {
         f.world.sleep(SECOND).await;

@@ -15,6 +15,7 @@ fn workload(disk: &SimDisk) -> Vec<(usize, Checkpoint, Map)> {
             _ => Vec::new(),
         };
         let changes = (0..12).map(|n| put((round * 31 + n * 7) % 60, round, 60));
+
         // Two of a few large values are overwritten each round, so that their files are garbage-collected.
         let large = [60, 61].map(|n| put(n + round % 3, round, 2_400));
         let changes = changes.chain(large).chain([delete(round * 4 % 60)]);
@@ -40,6 +41,7 @@ fn check_crash(crashed: &SimDisk, after: usize, states: &[(usize, Checkpoint, Ma
     check(&view, &states[found.unwrap()].2, 64);
     view.verify().unwrap();
     drop(view);
+
     // The index remains usable, and no file of the interrupted change is left.
     apply(&index, &[plan(99, Vec::new(), vec![put(1, 99, 10)])], 99).unwrap();
     maintain(&index);
@@ -72,6 +74,7 @@ fn crash_at_every(nth: usize) {
                 Survivors::Only(change),
             ]);
         }
+
         fates.extend((0..3).map(|seed| Survivors::Random { seed: seed + after as u64 }));
         for fate in fates {
             let how = format!("{fate:?}");

@@ -10,6 +10,7 @@ fn sample() -> (SimDisk, Map) {
     let disk = SimDisk::new(1);
     let mut index = create(&disk);
     index.sizes.slack_bytes = 20_000;
+
     let mut map = Map::new();
     let rounds = [
         plan(1, Vec::new(), (0..40).map(|n| put(n, 1, 30)).collect()),
@@ -20,6 +21,7 @@ fn sample() -> (SimDisk, Map) {
         ),
         plan(3, vec![KeyRange::new(key(10), key(17))], vec![put(12, 3, 10), delete(30)]),
     ];
+
     for (at, plan) in rounds.into_iter().enumerate() {
         apply_to(&mut map, &plan);
         apply(&index, &[plan], at as u64 + 1).unwrap();
@@ -38,6 +40,7 @@ fn read_all(disk: &SimDisk, map: &Map) -> Result<(), IndexError> {
             Err(error) => outcome = Err(error.into()),
         }
     }
+
     for direction in [Direction::Forward, Direction::Backward] {
         match rows(&view, &KeyRange::all(), direction) {
             Ok(rows) => assert_eq!(rows.len(), map.len()),
@@ -61,6 +64,7 @@ fn every_flipped_byte_is_an_error_or_no_difference() {
             let bit = u8::try_from(at % 8).unwrap();
             let damaged = disk.kill();
             assert!(damaged.flip(&name, at, bit));
+
             match read_all(&damaged, &map) {
                 Err(IndexError::Damaged(what)) => {
                     assert!(what.contains(&name) || what.contains("index"), "{what}");
@@ -74,6 +78,7 @@ fn every_flipped_byte_is_an_error_or_no_difference() {
             }
         }
     }
+
     // The manifest is stored twice: either half may be damaged.
     assert_eq!(unread, disk.bytes("index").unwrap().len());
     assert!(found > 10_000, "{found}");
@@ -153,6 +158,7 @@ fn after_a_failure_nothing_is_changed_any_more() {
         assert!(matches!(failed, IndexError::Failed(_)), "{kind:?}: {failed}");
         assert_eq!(apply(&index, std::slice::from_ref(&next), 4).unwrap_err(), failed);
         assert_eq!(index.maintain(&mut |_| {}).unwrap_err(), failed);
+
         // The existing data can still be read, and a reopened index continues from it.
         check(&index.view(), &map, 45);
         drop(index);
@@ -183,9 +189,11 @@ fn damage_anywhere_is_found_offline() {
         apply(&index, &[plan(round, Vec::new(), changes)], round).unwrap();
         index.maintain(&mut |_| {}).unwrap();
     }
+
     let (checkpoint, verified) = verify(&on(&disk)).unwrap();
     assert_eq!(&checkpoint, index.view().checkpoint());
     assert!(verified.rows >= 200);
+
     drop(index);
     let names = on(&disk).list().unwrap();
     for name in names {
@@ -205,6 +213,7 @@ fn a_full_disk_is_not_a_permanent_failure() {
     let used = disk.used_bytes();
     let next = plan(4, Vec::new(), (100..140).map(|n| put(n, 4, 500)).collect());
     let names = on(&disk).list().unwrap();
+
     // The disk is full at each point of writing a layer: no file of it is left, and the existing data can be read.
     for room in (0..40).map(|pages| pages * 4_096) {
         disk.set_capacity(used + room);
@@ -240,6 +249,7 @@ fn compaction_waits_for_space_and_then_frees_some() {
     let steps = disk.steps();
     assert_eq!(index.maintain(&mut |_| {}), Ok(false));
     assert_eq!(disk.steps(), steps, "nothing is begun without room");
+
     // Once most rows are deleted, a merge needs little space and frees much.
     let cleared = plan(9, vec![KeyRange::new(key(5), key(150))], Vec::new());
     apply_to(&mut map, &cleared);

@@ -59,6 +59,7 @@ impl Cost {
         for change in changes {
             layer.apply(&plan(self.revision, Vec::new(), vec![change]));
         }
+
         let began = cpu_time_ns();
         self.index.apply(layer.iter(), checkpoint(self.revision), &mut |_| {}).unwrap();
         self.apply_ns += cpu_time_ns() - began;
@@ -98,6 +99,7 @@ impl Cost {
         for _ in 0..count {
             view.get(&key(random.next() % keys)).unwrap();
         }
+
         let get = began.elapsed().as_nanos() / count;
         let began = Instant::now();
         for _ in 0..2_000 {
@@ -125,6 +127,7 @@ fn measure_index_cost() {
         cost.layer(rows.map(put).collect());
     }
     cost.report("random keys");
+
     let keys = layers * LAYER_ROWS;
     cost.read(keys, key_of);
     for layer in 0..layers / 2 {
@@ -132,6 +135,7 @@ fn measure_index_cost() {
         let put = |_| Change { key: key_of(random.next() % keys), value: Some(value(256)) };
         cost.layer((0..LAYER_ROWS).map(put).collect());
     }
+
     cost.report("half of it anew");
     cost.read(keys, key_of);
     for layer in 0..layers / 3 {
@@ -140,6 +144,7 @@ fn measure_index_cost() {
         cost.layer(rows.filter(|n| n % 10 != 0).map(delete).collect());
     }
     cost.report("nine tenths deleted");
+
     let dir = tempfile::tempdir().unwrap();
     let mut large = Cost::new(dir.path());
     for layer in 0..20 {

@@ -119,6 +119,7 @@ fn a_large_store_is_the_same_after_each_step() {
                 _ => put(number % 900, round, 50),
             });
         }
+
         let plans = [plan(round, Vec::new(), changes)];
         apply_to(&mut map, &plans[0]);
         apply(&index, &plans, round).unwrap();

@@ -91,6 +91,7 @@ fn a_small_cache_works_and_stays_within_its_limit() {
     let view = index.view();
     let files = || view.runs().iter().flat_map(|run| &run.tables);
     assert!(files().count() > 50);
+
     for number in 0..2_000 {
         assert!(view.get(&key(number)).unwrap().is_some());
         assert!(files().filter(|table| table.is_loaded()).count() <= 8);
@@ -108,6 +109,7 @@ fn files_that_an_old_view_reads_stay_until_it_is_gone() {
     maintain(&index);
     assert_eq!(rows(&old, &KeyRange::all(), Direction::Forward).unwrap().len(), 200);
     assert!(figures(&index).obsolete_bytes > 20_000);
+
     drop(old);
     maintain(&index);
     assert_eq!(figures(&index).obsolete_bytes, 0);
@@ -137,6 +139,7 @@ fn compaction_drops_long_expired_rows() {
     };
     let changes = (0..100).map(due).chain((100..200).map(|n| put(n, 1, 100))).collect();
     apply(&index, &[plan(1, Vec::new(), changes)], 1).unwrap();
+
     let late = 1_000 + 3_600_000;
     for (revision, left) in [(late, 50), (late + 1, 0)] {
         let again = plan(1, Vec::new(), (0..200).step_by(2).map(|n| put(n, 2, 100)).collect());
@@ -168,6 +171,7 @@ fn ranges_whose_ends_are_longer_than_any_key_are_cut() {
         apply(&index, &[plan], at as u64).unwrap();
     }
     assert_eq!(map.len(), 90);
+
     check(&index.view(), &map, 100);
     drop(index);
     let index = open(&disk).unwrap();
@@ -186,6 +190,7 @@ fn scattered_small_deletions_free_their_space() {
         apply(&index, &[plan(1, Vec::new(), rows)], 1).unwrap();
         maintain(&index);
         let full = figures(&index).disk_bytes;
+
         // Delete three of each four rows, in an order in which no two deletions of a layer are adjacent.
         for round in 0..6 {
             let blocks = (0..300).filter(|n| n % 6 == round);

@@ -22,6 +22,7 @@ fn merges_do_not_copy_separated_values() {
     let disk = SimDisk::new(1);
     let mut index = create(&disk);
     index.sizes = SMALL;
+
     let mut map = Map::new();
     for round in 1..40_u64 {
         let changes = (0..10).map(|n| put((round * 7 + n * 13) % 400, round, LARGE));
@@ -32,6 +33,7 @@ fn merges_do_not_copy_separated_values() {
         index.sizes.slack_bytes = 1 << 30;
         maintain(&index);
     }
+
     let put = 39 * 10 * LARGE as u64;
     let written = index.bytes_written.load(Ordering::Relaxed);
     assert!(written < put * 3 / 2, "{written} bytes were written for {put}");
@@ -53,6 +55,7 @@ fn repeated_overwrites_keep_the_disk_within_twice_the_live_values() {
             number = (number * 6_364_136_223 + 1_442_695) % 1_000_003;
             changes.push(put(number % 100, round, LARGE));
         }
+
         let plans = [plan(round, Vec::new(), changes)];
         apply_to(&mut map, &plans[0]);
         apply(&index, &plans, round).unwrap();
@@ -81,6 +84,7 @@ fn deleting_most_values_frees_space_once_the_store_is_idle() {
     maintain(&index);
     let live = 10 * LARGE as u64;
     assert!(figures(&index).disk_bytes < live * 3 / 2, "{:?}", figures(&index));
+
     // A reader of the old state can still read it.
     assert_eq!(old.get(&key(55)).unwrap().unwrap().bytes.len(), LARGE);
     assert!(index.has_obsolete());
@@ -137,6 +141,7 @@ fn damage_in_a_value_is_an_error_and_does_not_end_merging() {
     assert!(matches!(index.view().get(&key(2)), Err(ReadError::Damaged(_))));
     assert!(matches!(index.view().verify(), Err(IndexError::Damaged(_))));
     assert_eq!(index.view().get(&key(3)).unwrap(), Some(value(3, 1, LARGE)));
+
     // The live values of the file cannot be moved; everything else still works.
     let gone = [0, 1, 4, 5].map(delete).to_vec();
     apply(&index, &[plan(2, Vec::new(), gone)], 2).unwrap();
@@ -162,6 +167,7 @@ fn verification_reads_every_byte_of_value_files() {
         apply(&index, &[plan(round, Vec::new(), changes.collect())], round).unwrap();
         maintain(&index);
     }
+
     let verified = index.view().verify().unwrap();
     let figures = figures(&index);
     assert_eq!(
@@ -169,6 +175,7 @@ fn verification_reads_every_byte_of_value_files() {
         (figures.files as u64, figures.disk_bytes),
         "{verified:?}"
     );
+
     let view = index.view();
     for name in view.values().iter().map(|values| values.file_name()) {
         let damaged = disk.kill();

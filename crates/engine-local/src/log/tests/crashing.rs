@@ -85,6 +85,7 @@ fn from(progress: &Progress, disk: &SimDisk) -> Position {
         .iter()
         .filter_map(|name| crate::log::segment::number_of(name))
         .collect();
+
     let first = numbers.first().copied().unwrap_or(0);
     let after = |end: &&(Position, u64)| end.0.segment >= first;
     match first {
@@ -99,6 +100,7 @@ fn every_crash_leaves_a_prefix_with_all_synced_frames() {
     let disk = SimDisk::new(1);
     let mut progress = Progress::default();
     workload(&disk, &options, &mut progress);
+
     let created = 3;
     let mut cuts = 0;
     let mut torn = 0;
@@ -117,6 +119,7 @@ fn every_crash_leaves_a_prefix_with_all_synced_frames() {
             {
                 continue;
             }
+
             let from = from(&progress, &image);
             let taken =
                 progress.ends.iter().find(|(end, _)| *end == from).map_or(0, |(_, taken)| *taken);
@@ -130,10 +133,12 @@ fn every_crash_leaves_a_prefix_with_all_synced_frames() {
             );
             cuts += 1;
             torn += u64::from(opened.torn_bytes > 0);
+
             // The replayed frames are on disk.
             let shown = image.crash(Survivors::Nothing);
             let (_, _, same) = open_from(&shown, from, options.clone()).unwrap();
             assert_eq!(same, revisions, "after step {steps}: what was shown once stays");
+
             // And the log accepts further frames.
             let mut log = log;
             let count = 1 + cuts % 4;
@@ -167,18 +172,22 @@ fn a_cut_frame_never_comes_back() {
             log.history().release(&from, 0);
         }
         log.sync().unwrap();
+
         let steps = disk.steps();
         for next in 1..=4 {
             append(&mut log, &plan(revision + next, 1_500));
         }
+
         let moment = disk.recording().moment(steps + 4);
         assert_eq!(moment.pending(), 4);
         drop(log);
+
         let mut images = Vec::new();
         for change in 0..4 {
             images.push(moment.crash(Survivors::Without(change)));
             images.extend((0..20).map(|seed| moment.crash(Survivors::Holed { change, seed })));
         }
+
         images.extend((0..40).map(|seed| moment.crash(Survivors::Random { seed })));
         for image in images {
             let (mut log, _, first) = open_from(&image, from, options.clone()).unwrap();
@@ -208,6 +217,7 @@ fn cut_frames_in_a_recycled_segment_lose_their_headers() {
         log.sync().unwrap();
         log.history().release(&end, 0);
     }
+
     let from = log.end();
     log.sync().unwrap();
     let starts: Vec<u64> = (1..=4)
@@ -218,12 +228,14 @@ fn cut_frames_in_a_recycled_segment_lose_their_headers() {
         })
         .collect();
     drop(log);
+
     let file = crate::log::segment::name(from.segment);
     // The first frame is torn, and so is the third.
     disk.overwrite(&file, starts[0] + 1_000, &[0; 100]);
     disk.overwrite(&file, starts[2] + 1_000, &[0; 100]);
     let (_, opened, revisions) = open_from(&disk, from, options).unwrap();
     assert!(revisions.is_empty() && opened.torn_bytes > 1_500);
+
     let bytes = disk.bytes(&file).unwrap();
     for start in &starts[1..] {
         let header = &bytes[*start as usize..*start as usize + HEADER_BYTES];
@@ -241,6 +253,7 @@ fn no_two_openings_share_a_chain() {
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
     append(&mut log, &plan(1, 100));
     drop(log);
+
     let live = |nonce: u64, count: u64| {
         let image = disk.kill();
         let visit = &mut |_| Ok::<_, LogError>(());
@@ -254,6 +267,7 @@ fn no_two_openings_share_a_chain() {
         }
         (image, starts, log.end().offset)
     };
+
     let file = crate::log::segment::name(1);
     let (first, starts, end) = live(1, 2);
     let (second, ..) = live(2, 1);
@@ -276,6 +290,7 @@ fn a_frame_torn_at_any_sector_is_cut() {
     append(&mut log, &plan(2, 6_000));
     let end = log.end().offset;
     drop(log);
+
     let whole = disk.bytes("log-00000000000000000001").unwrap();
     let sector = SECTOR_BYTES as u64;
     for boundary in (start / sector..=end / sector).map(|number| number * sector) {
@@ -328,6 +343,7 @@ fn every_truncation_leaves_the_whole_frames_before_it() {
         frame.push(&plan(revision, 20 * revision as usize));
         ends.push(log.append(&mut frame).unwrap().offset);
     }
+
     let end = log.end().offset;
     drop(log);
     for cut in FRAMES_START..end {
@@ -355,6 +371,7 @@ fn an_unsynced_segment_name_is_synced_before_use() {
     let created = disk.steps();
     append(&mut log, &plan(1, 14_000));
     log.sync().unwrap();
+
     let moments: Vec<_> = disk.recording().moments().skip(created).collect();
     for (step, moment) in moments.iter().enumerate() {
         let image = moment.kill();

@@ -39,6 +39,7 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
     for revision in 1..=7 {
         append_synced(&mut log, &plan(revision, 600));
     }
+
     // Only closing makes the last frame durable.
     append(&mut log, &plan(8, 600));
     assert_eq!(log.end().segment, 2);
@@ -47,6 +48,7 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
     let all: Vec<u64> = (1..=8).collect();
     assert_eq!(disk.list().unwrap().len(), 3);
     assert_eq!(outcome(&disk.kill(), &options, &all), Outcome::Unnoticed);
+
     let mut noticed = Vec::new();
     for number in 1..=3 {
         for at in 0..8_192_u64 {
@@ -59,6 +61,7 @@ fn every_flipped_byte_of_a_closed_log_is_found() {
             }
         }
     }
+
     // Only the closing frame and the zeros after it look like a torn write, which loses nothing.
     let first = noticed.first().unwrap();
     let last = noticed.last().unwrap();
@@ -81,11 +84,13 @@ fn every_flipped_byte_in_recycled_segments_is_found_or_harmless() {
     for revision in 31..=37 {
         ends.push(append_synced(&mut log, &plan(revision, 600)));
     }
+
     let end = log.end();
     log.close().unwrap();
     let all: Vec<u64> = (31..=37).collect();
     assert!(end.segment > from.segment, "it goes over several segments");
     assert!(disk.list().unwrap().contains(&name(end.segment + 1)));
+
     let mut harmless = 0;
     for number in from.segment..=end.segment + 1 {
         let written = match number {
@@ -132,6 +137,7 @@ fn only_frames_not_recorded_as_synced_may_pass_for_torn() {
         if marked {
             assert!(log.mark().unwrap());
         }
+
         drop(log);
         for at in FRAMES_START..ends[4] {
             let image = disk.kill();
@@ -162,6 +168,7 @@ fn a_hole_among_unsynced_frames_is_cut_and_one_before_synced_ones_is_not() {
     for revision in 2..=4 {
         append(&mut log, &plan(revision, 50));
     }
+
     let unsynced = disk.kill();
     log.sync().unwrap();
     append(&mut log, &plan(5, 50));
@@ -193,9 +200,11 @@ fn a_valid_frame_of_another_chain_is_cut() {
             disk.bytes(&name(1)).unwrap()[from as usize..log.end().offset as usize].to_vec();
         (disk, from, bytes)
     };
+
     let (disk, from, _) = life(0);
     let (_, other_from, other) = life(1);
     assert_eq!(from, other_from);
+
     disk.overwrite(&name(1), from, &other);
     let (_, opened, revisions) = open(&disk, options).unwrap();
     assert_eq!(revisions, [1]);
@@ -216,6 +225,7 @@ fn a_turn_cannot_be_lost_with_what_follows_it() {
             from = append_synced(&mut log, &plan(revision, 600));
             log.history().release(&from, 0);
         }
+
         let mut before = from;
         while log.end().segment < from.segment + 1 {
             before = log.end();
@@ -226,6 +236,7 @@ fn a_turn_cannot_be_lost_with_what_follows_it() {
         drop(log);
         disk.flip(&name(before.segment), before.offset, 0);
         disk.flip(&name(before.segment + 1), FRAMES_START + frame::PLACE_AT as u64, 0);
+
         let refused = open_from(&disk, from, options).unwrap_err();
         let found =
             matches!(&refused, LogError::Damaged { offset, .. } if *offset == before.offset);
@@ -264,6 +275,7 @@ fn a_refusal_changes_nothing() {
     let before = disk.fingerprint();
     let refused = open(&disk, options).unwrap_err();
     assert_eq!(disk.fingerprint(), before);
+
     let text = refused.to_string();
     assert!(text.contains("log-00000000000000000001 is damaged at byte 4096"), "{text}");
     assert!(text.contains("restore the store from a backup"), "{text}");
@@ -281,6 +293,7 @@ fn a_lost_segment_is_detected() {
             middle = log.end();
         }
     }
+
     let last = log.end().segment;
     assert!(middle.segment > 2 && last > middle.segment, "{middle:?} {last}");
     drop(log);
@@ -311,6 +324,7 @@ fn a_file_under_another_number_is_refused() {
         append_synced(&mut log, &plan(revision, 600));
     }
     assert_eq!(log.end().segment, 3);
+
     drop(log);
     for (from, to) in [(1, 2), (2, 3), (3, 4), (4, 1)] {
         let image = disk.kill();
@@ -336,12 +350,14 @@ fn a_log_that_ends_before_the_checkpoint_is_refused() {
         far = append_synced(&mut log, &plan(revision, 2_000));
     }
     assert!(far.segment > 1);
+
     drop(log);
     for from in [second, far] {
         let refused = open_from(&earlier, from, options.clone()).unwrap_err();
         assert!(matches!(refused, LogError::Short { .. }), "{refused}");
         assert!(refused.to_string().contains("honours flushes"), "{refused}");
     }
+
     // A position of some other log of the same store.
     for from in [
         Position { chain: second.chain ^ 1, ..second },
@@ -351,6 +367,7 @@ fn a_log_that_ends_before_the_checkpoint_is_refused() {
         let refused = open_from(&disk, from, options.clone()).unwrap_err();
         assert!(matches!(refused, LogError::Damaged { .. }), "{refused}");
     }
+
     // The same, with the sync of the log's only segment having lied.
     let disk = SimDisk::new(1);
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
@@ -375,6 +392,7 @@ fn a_newer_format_and_another_store_are_refused() {
     newer.overwrite(&name(1), 0, &header);
     let refused = open(&newer, options.clone()).unwrap_err();
     assert!(matches!(refused, LogError::Newer { found: 3, known: 2, .. }), "{refused}");
+
     let opened =
         Log::open(shared(&disk), *b"another store id", Position::START, 1, options, &mut |_| {
             Ok::<_, LogError>(())
@@ -391,6 +409,7 @@ fn a_value_that_holds_a_frame_is_not_one() {
     let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
     append_synced(&mut log, &plan(1, 64));
     append_synced(&mut log, &plan(2, 64));
+
     let stolen = disk.bytes(&name(1)).unwrap()[4096..5120].to_vec();
     let mut stored = plan(3, 0);
     let start = log.end().offset;
@@ -412,6 +431,7 @@ fn a_failed_or_corrupted_read_never_loses_synced_frames() {
         append_synced(&mut log, &plan(revision, 600));
     }
     log.close().unwrap();
+
     let all: Vec<u64> = (1..=8).collect();
     for nth in 0..40 {
         for fault in [IoFault::Fails, IoFault::Flips] {

@@ -67,6 +67,7 @@ fn the_bytes_are_those_of_the_document() {
     }
     log.append(&mut frame).unwrap();
     log.close().unwrap();
+
     let bytes = disk.bytes(&name(1)).unwrap();
     let start = FRAMES_START as usize;
     let written = [&bytes[..64], &bytes[start..start + 88], &bytes[start + 88..start + 128]];
@@ -77,6 +78,7 @@ fn the_bytes_are_those_of_the_document() {
         }
     }
     assert!(bytes[64..start].iter().chain(&bytes[start + 128..]).all(|byte| *byte == 0));
+
     let mut read = Vec::new();
     Log::open(shared(&disk), STORE, Position::START, 1, small(8_192, 8_192), &mut |plan| {
         read.push(plan);

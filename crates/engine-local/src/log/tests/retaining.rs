@@ -44,6 +44,7 @@ fn released_segments_are_recycled_and_the_disk_does_not_grow() {
     assert!(numbers(&history).len() > 5);
     history.release(&log.end(), 0);
     assert_eq!(numbers(&history).len(), 3, "two are kept to be used again");
+
     let prepared = disk.used_bytes();
     for revision in 21..=100 {
         let end = append_synced(&mut log, &plan(revision, 3_000));
@@ -51,6 +52,7 @@ fn released_segments_are_recycled_and_the_disk_does_not_grow() {
         assert!(files(&disk).len() <= 5, "{:?}", files(&disk));
     }
     assert!(disk.used_bytes() <= prepared + SIZE);
+
     let reader = SegmentReader::open(&disk, STORE, log.end().segment).unwrap();
     assert!(reader.header.used_before);
     let from = log.end();
@@ -70,6 +72,7 @@ fn release_keeps_the_retained_bytes_and_all_from_the_checkpoint_on() {
     let checkpoint = ends[15];
     history.release(&checkpoint, u64::MAX);
     assert_eq!(numbers(&history), all);
+
     history.release(&checkpoint, 2 * SIZE);
     let first = checkpoint.segment - 2;
     assert!(first > 2);
@@ -90,6 +93,7 @@ fn plans_are_read_between_any_two_positions() {
     let (log, ends) = filled(&disk, &small(SIZE, SIZE), 14);
     let history = log.history();
     assert_eq!(history.start().unwrap(), Some(Position::START));
+
     for (first, from) in ends.iter().enumerate() {
         for (last, to) in ends.iter().enumerate().skip(first) {
             let expected: Vec<u64> = (first as u64 + 1..=last as u64).collect();
@@ -99,6 +103,7 @@ fn plans_are_read_between_any_two_positions() {
     history.release(&log.end(), 0);
     let start = history.start().unwrap().unwrap();
     assert!(start.segment > 1);
+
     let read = read_all(&history, start, log.end()).unwrap();
     assert_eq!(read.last(), Some(&14));
     let gone = history.read(Position::START, log.end()).unwrap_err();
@@ -113,6 +118,7 @@ fn segments_stay_while_a_reader_needs_them() {
     let to = log.end();
     let mut reader = history.read(ends[7], to).unwrap();
     assert!(ends[7].segment > 2);
+
     for revision in 17..=40 {
         let end = append_synced(&mut log, &plan(revision, 3_000));
         history.release(&end, 0);
@@ -141,6 +147,7 @@ fn a_reader_finds_damage_before_its_end() {
     let refused = read_all(&history, ends[0], ends[8]).unwrap_err();
     let start = ends[damaged - 1].offset;
     assert!(matches!(refused, LogError::Damaged { offset, .. } if offset == start), "{refused}");
+
     let mut until = ends[2];
     until.offset -= 8;
     let refused = read_all(&history, ends[0], until).unwrap_err();
@@ -171,12 +178,14 @@ fn verifying_reads_everything_and_changes_nothing() {
     let first = log.history().start().unwrap().unwrap();
     drop(log);
     disk.create(&(name(20) + ".new")).unwrap();
+
     let before = disk.fingerprint();
     let checkpoint = ends[20];
     let verified = verify(&shared(&disk), STORE, checkpoint).unwrap();
     let kept = ends.iter().filter(|end| end.segment >= first.segment).count() as u64;
     assert!(verified.plans >= kept && verified.plans < 24, "{verified:?}");
     assert_eq!(disk.fingerprint(), before);
+
     for end in ends.iter().filter(|end| end.segment >= first.segment) {
         let image = disk.kill();
         image.flip(&name(end.segment), end.offset - 50, 1);
@@ -184,6 +193,7 @@ fn verifying_reads_everything_and_changes_nothing() {
         // Damage to the last frame cannot be distinguished from a torn write.
         assert!(verified.is_err() || *end == ends[24], "{end:?}");
     }
+
     let beyond = Position { offset: ends[24].offset + 64, ..ends[24] };
     let short = verify(&shared(&disk), STORE, beyond).unwrap_err();
     assert!(matches!(short, LogError::Short { .. }), "{short}");
@@ -208,11 +218,13 @@ fn only_a_failed_sync_makes_a_preallocation_failure_fatal() {
         let mut log = Log::create(shared(&disk), STORE, options.clone()).unwrap();
         append_synced(&mut log, &plan(1, 9_000));
         assert_eq!(files(&disk).len(), 1);
+
         // The next append triggers preallocation; its own write comes first.
         disk.plan(kind, if kind == Kind::Write { 1 } else { 0 }, fault);
         append(&mut log, &plan(2, 9_000));
         log.sync().unwrap();
         assert!(!files(&disk).contains(&name(2)) || kind == Kind::SyncFolder, "{kind:?}");
+
         let mut last = 2;
         let ended = loop {
             last += 1;
@@ -226,6 +238,7 @@ fn only_a_failed_sync_makes_a_preallocation_failure_fatal() {
             }
         };
         assert_eq!(ended.is_none(), survives, "{kind:?} {fault:?}: {ended:?}");
+
         let all = if survives { last } else { last - 1 };
         log.sync().unwrap_or_else(|_| assert!(!survives));
         drop(log);
@@ -277,6 +290,7 @@ fn the_thread_preallocates_recycles_and_ends() {
     }
     log.close().unwrap();
     assert_eq!(Arc::strong_count(&history), 1);
+
     let listed = disk.list().unwrap();
     let oldest = history.start().unwrap().unwrap();
     assert!(oldest.segment > ends[10].segment && listed.len() < 10, "{listed:?}");

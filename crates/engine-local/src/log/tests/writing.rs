@@ -39,6 +39,7 @@ fn one_group_is_one_write_and_one_sync() {
         LogOptions { preparation: crate::log::Preparation::Inline, ..LogOptions::default() },
     )
     .unwrap();
+
     let writes = disk.seen(Kind::Write);
     let syncs = disk.seen(Kind::Sync);
     let mut frame = Frame::default();
@@ -56,6 +57,7 @@ fn one_group_is_one_write_and_one_sync() {
     }
     assert_eq!(disk.seen(Kind::Write) - writes, 10);
     assert_eq!(disk.seen(Kind::Sync) - syncs, 10);
+
     let counters = log.counters();
     assert_eq!(counters.syncs.load(Ordering::Relaxed), 10);
     let written = counters.bytes_written.load(Ordering::Relaxed);
@@ -88,12 +90,14 @@ fn frames_at_the_very_end_of_a_segment() {
         }
         append_synced(&mut log, &plan(1, length));
         assert_eq!(log.end().segment, if over == 0 { 1 } else { 2 }, "{over} bytes too long");
+
         if over == 0 {
             assert!(!log.mark().unwrap(), "a mark is not worth a new segment");
             assert_eq!(log.end().segment, 1);
         }
         append_synced(&mut log, &plan(2, 10));
         assert_eq!(log.end().segment, 2);
+
         log.close().unwrap();
         let (mut log, opened, revisions) = open(&disk, small(size, 65_536)).unwrap();
         assert!(opened.clean);
@@ -117,6 +121,7 @@ fn a_full_segment_can_be_closed_and_reopened() {
         assert_eq!(log.end().segment, 1);
     }
     assert!(size - log.end().offset - RESERVED_BYTES < 2 * HEADER_BYTES as u64);
+
     for life in 1..4 {
         log.close().unwrap();
         let (next, opened, revisions) = open(&disk, small(size, size)).unwrap();
@@ -139,6 +144,7 @@ fn segments_double_and_a_large_frame_gets_one_that_fits() {
     }
     let sizes: Vec<u64> = log.history().segments().iter().map(|segment| segment.bytes).collect();
     assert_eq!(sizes, [16_384, 32_768, 65_536, 65_536, 65_536, 65_536]);
+
     // The next segment is ready by now, and too small.
     append_synced(&mut log, &plan(61, 50_000));
     append_synced(&mut log, &plan(62, 1_000_000));
@@ -180,6 +186,7 @@ fn a_visitor_error_is_returned_and_nothing_is_changed() {
     append_synced(&mut log, &plan(1, 10));
     append_synced(&mut log, &plan(2, 10));
     drop(log);
+
     let before = disk.fingerprint();
     let refused = Log::open(
         shared(&disk),
@@ -215,6 +222,7 @@ fn an_error_poisons_the_log_for_good() {
         let failed = log.append(&mut frame).map(|_| ()).and_then(|()| log.sync());
         assert!(failed.is_err() && log.poisoned.is_some(), "{kind:?} {fault:?}");
         assert!(frame.is_empty());
+
         let writes = disk.seen(Kind::Write);
         let syncs = disk.seen(Kind::Sync);
         frame.push(&plan(3, 100));
@@ -238,6 +246,7 @@ fn revisions_only_go_up() {
     let (mut log, ..) = open(&disk, small(65_536, 65_536)).unwrap();
     frame.push(&plan(6, 100));
     assert!(log.append(&mut frame).is_err());
+
     drop(log);
     let (mut log, ..) = open(&disk, small(65_536, 65_536)).unwrap();
     frame.push(&plan(9, 100));
@@ -277,6 +286,7 @@ fn an_empty_plan_comes_back() {
     };
     append(&mut log, &empty);
     drop(log);
+
     let mut read = Vec::new();
     let visit = &mut |plan| {
         read.push(plan);
@@ -294,6 +304,7 @@ fn a_mark_is_written_only_after_a_new_sync() {
     assert!(!log.mark().unwrap(), "there is nothing to tell");
     append(&mut log, &plan(1, 100));
     assert!(!log.mark().unwrap(), "it is not on disk yet");
+
     log.sync().unwrap();
     let writes = disk.seen(Kind::Write);
     let syncs = disk.seen(Kind::Sync);
@@ -323,6 +334,7 @@ fn a_frame_may_be_larger_than_any_transaction() {
     append_synced(&mut log, &gone);
     append_synced(&mut log, &plan(2, 4 << 20));
     drop(log);
+
     let mut read = Vec::new();
     let visit = &mut |plan| {
         read.push(plan);

@@ -119,6 +119,7 @@ impl<'a> Index<'a> {
                 }
             }
         }
+
         let mut happened: Vec<bool> =
             history.iter().map(|t| t.outcome == Fate::Committed).collect();
         let mut index = Self { history, writers, intermediate, happened: Vec::new() };
@@ -231,6 +232,7 @@ impl<'a> Index<'a> {
                 *longest = list;
             }
         }
+
         for (reader, key, list) in self.reads() {
             if !orders[&key].starts_with(list) {
                 anomalies.push(Anomaly::IncompatibleOrder { key, reader });
@@ -245,6 +247,7 @@ impl<'a> Index<'a> {
             let began = last_read.entry(key).or_default();
             *began = self.history[reader].invoked.max(*began);
         }
+
         let present: HashSet<(u64, u64)> = orders
             .iter()
             .flat_map(|(key, list)| list.iter().map(|element| (*key, *element)))
@@ -279,6 +282,7 @@ impl<'a> Index<'a> {
                 }
             }
         }
+
         for (reader, key, list) in self.reads() {
             if let Some(before) = list.last().and_then(|element| writer(key, element)) {
                 graph.link(before, reader, Edge::WriteRead);
@@ -304,6 +308,7 @@ fn link_real_time(index: &Index<'_>, graph: &mut Graph) {
         }
     }
     events.sort_unstable();
+
     let mut instant = None;
     for (_, begins, number) in events {
         if begins {
@@ -357,6 +362,7 @@ mod tests {
             ];
             let index = Index::new(&history);
             assert!(index.happened[1] && !index.happened[3]);
+
             let reads = index.reads();
             let mut with = Vec::new();
             let mut without = Vec::new();

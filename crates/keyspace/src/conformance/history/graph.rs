@@ -50,12 +50,14 @@ impl Graph {
             &[WriteWrite, WriteRead, ReadWrite],
             &[WriteWrite, WriteRead, ReadWrite, RealTime],
         ];
+
         for (which, allowed) in sets.into_iter().enumerate() {
             for component in self.components(allowed) {
                 let fresh = component.iter().all(|node| !reported.contains(node));
                 if component.len() < 2 || !fresh {
                     continue;
                 }
+
                 let inside: HashSet<usize> = component.iter().copied().collect();
                 let cycle = || self.cycle_through(component[0], allowed, &inside);
                 anomalies.push(match which {
@@ -146,6 +148,7 @@ impl Graph {
             if order[root] != UNSEEN {
                 continue;
             }
+
             // A frame is a node and how many of its edges are done.
             let mut frames = vec![(root, 0)];
             while let Some((node, done)) = frames.last_mut() {
@@ -156,6 +159,7 @@ impl Graph {
                     stack.push(node);
                     on_stack[node] = true;
                 }
+
                 let Some(&(to, edge)) = self.edges[node].get(*done) else {
                     frames.pop();
                     if let Some((parent, _)) = frames.last() {
@@ -166,6 +170,7 @@ impl Graph {
                     }
                     continue;
                 };
+
                 *done += 1;
                 if !allowed.contains(&edge) {
                     continue;

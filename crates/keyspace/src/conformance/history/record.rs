@@ -57,6 +57,7 @@ impl<'a> Recorder<'a> {
             }
             both
         };
+
         let mut both = join_all((0..clients).map(client)).await.concat();
         let read_all = async |tx: &mut Reading| {
             for key in 0..KEYS {
@@ -65,6 +66,7 @@ impl<'a> Recorder<'a> {
             }
         };
         both.push(self.run(Vec::new(), read_all).await);
+
         let (seen, ops): (Vec<Seen>, Vec<Vec<Op>>) = both.into_iter().unzip();
         let lists = seen.iter().zip(ops).map(|(seen, ops)| Appends {
             invoked: seen.invoked,
@@ -102,6 +104,7 @@ impl<'a> Recorder<'a> {
         let mut tx = Reading { snapshot, transaction, reads: vec![], scans: vec![], ops };
         body(&mut tx).await;
         self.pause().await;
+
         let Reading { snapshot, mut transaction, reads, scans, ops } = tx;
         // After the reads: a remote snapshot may learn its revision from them.
         transaction.read_revision = snapshot.revision();
@@ -123,6 +126,7 @@ impl<'a> Recorder<'a> {
             return (outcome(self.fixture.engine.commit(transaction).await), None);
         }
         transaction.id = Some(CommitId::random(&*self.fixture.clock));
+
         let first = self.fixture.engine.commit(transaction.clone());
         let second = async {
             for _ in 0..self.below(12) {
@@ -130,6 +134,7 @@ impl<'a> Recorder<'a> {
             }
             self.fixture.engine.commit(transaction).await
         };
+
         let (first, second) = join(first, second).await;
         match (outcome(first), outcome(second)) {
             // The second result resolves an unknown first outcome.
@@ -146,6 +151,7 @@ impl<'a> Recorder<'a> {
         if self.below(4) == 0 {
             tx.scan(&KeyRange::new(key(self.below(KEYS)), key(self.below(KEYS)))).await;
         }
+
         for _ in 0..self.below(3) {
             let at = key(self.below(KEYS));
             let value = Bytes::from(format!("value {}", self.fresh()));
@@ -175,6 +181,7 @@ impl<'a> Recorder<'a> {
             lists.insert(number, list);
             self.pause().await;
         }
+
         for (number, mut list) in lists {
             // Append zero, one or two elements: a read that ends between the two saw half a transaction.
             for _ in 0..self.below(3) {

@@ -84,6 +84,7 @@ fn in_order(history: &[Seen], faults: &mut Vec<Fault>) -> BTreeMap<u64, usize> {
             faults.push(Fault::RevisionTwice { transaction });
         }
     }
+
     let mut last = None;
     for &transaction in commits.values() {
         if let Outcome::Committed(committed) = history[transaction].outcome {
@@ -177,6 +178,7 @@ fn check_real_time(history: &[Seen], faults: &mut Vec<Fault>) {
     answers.sort_unstable();
     let mut by_start: Vec<usize> = (0..history.len()).collect();
     by_start.sort_by_key(|transaction| history[*transaction].invoked);
+
     let mut answers = answers.into_iter().peekable();
     let mut known = 0;
     for transaction in by_start {

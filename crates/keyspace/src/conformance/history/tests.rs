@@ -131,6 +131,7 @@ fn serial(seed: u64, count: u64) -> (Vec<Transaction>, Vec<Seen>) {
         ops.push(Op::Append { key, element: number });
         let bytes = Bytes::from(format!("{list:?}"));
         *value = Some(Value { bytes: bytes.clone(), revision, expires_at: None });
+
         let committed = Committed { revision, time: Wall(number) };
         appends.push(at(2 * number, 2 * number + 1, ""));
         appends.last_mut().unwrap().ops = ops;
@@ -156,6 +157,7 @@ async fn one_changed_read_is_always_found() {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (good, _) = serial(seed, 40);
         assert_eq!(append::check(&good), []);
+
         let victim = usize::try_from(world.random() % 40).unwrap();
         let mut bad = good;
         let Op::Read { list, .. } = &mut bad[victim].ops[0] else { continue };
@@ -174,6 +176,7 @@ async fn one_changed_read_is_always_found() {
                 true
             }
         };
+
         if changed {
             tried += 1;
             found += u32::from(!append::check(&bad).is_empty());
@@ -189,6 +192,7 @@ async fn one_changed_record_is_always_found_by_replay() {
         let world = SimWorld::new(seed ^ 0x5eed);
         let (_, good) = serial(seed, 40);
         assert_eq!(replay::check(&good), []);
+
         let victim = usize::try_from(1 + world.random() % 39).unwrap();
         let mut bad = good;
         let at = &mut bad[victim];
@@ -249,6 +253,7 @@ fn an_unknown_outcome_counts_if_a_read_saw_it() {
         outcome: Outcome::Unknown,
         again: None,
     };
+
     let reader = |revision, found: Option<Value>| Seen {
         read_revision: revision,
         reads: vec![(name.clone(), found)],

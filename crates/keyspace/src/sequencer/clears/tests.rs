@@ -22,11 +22,13 @@ async fn joined_ranges_hold_the_same_keys() {
                 ranges.push(range);
             }
         }
+
         for number in 0..32 {
             let key = key(number);
             let expected = ranges.iter().any(|range| range.contains(&key));
             assert_eq!(clears.contains(&key), expected, "{key:?} in {ranges:?}");
         }
+
         let joined = clears.into_ranges();
         assert!(joined.iter().all(|range| !range.is_empty()), "{joined:?}");
         for pair in joined.windows(2) {

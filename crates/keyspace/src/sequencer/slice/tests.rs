@@ -10,6 +10,7 @@ fn disjoint_clears_are_found_up_to_their_bounds() {
         slice.push_clear(1, &clear);
     }
     slice.seal();
+
     let cases = [
         (("a", "b"), false),
         (("a", "b\0"), true),
@@ -24,6 +25,7 @@ fn disjoint_clears_are_found_up_to_their_bounds() {
     for ((from, to), changed) in cases {
         assert_eq!(slice.has_changed(&KeyRange::new(from, to), 0), changed, "{from}..{to}");
     }
+
     for (key, cleared) in [("a", false), ("b", true), ("d", false), ("m", true), ("p", false)] {
         assert_eq!(slice.has_cleared(key.as_bytes(), 0), cleared, "{key}");
     }
@@ -39,6 +41,7 @@ fn a_sorted_slice_agrees_with_a_linear_scan() {
         slice.push_key(99, 99, b"m");
     }
     assert_eq!(slice.order.len(), ENTRIES_MAX);
+
     slice.seal();
     let cases = [
         (("a", "c"), false),
@@ -51,6 +54,7 @@ fn a_sorted_slice_agrees_with_a_linear_scan() {
         (("x", "y"), true),
         (("x\0", "z"), false),
     ];
+
     for round in 0..=WALKS_MAX {
         for ((from, to), changed) in cases {
             let range = KeyRange::new(from, to);

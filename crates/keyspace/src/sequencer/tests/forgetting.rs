@@ -34,6 +34,7 @@ fn a_cleared_key_leaves_the_expiry_index_when_it_is_due() {
     assert_eq!(bench.advance(Wall(39)), None, "nothing that is there falls due");
     assert_eq!(bench.sequencer.revision(), cleared + 1, "and that takes no revision");
     assert_eq!(bench.sequencer.time(), Wall(39));
+
     let plan = bench.advance(Wall(40)).unwrap();
     assert_eq!(plan.changes.len(), 1);
     assert_eq!(plan.changes[0].key, key("c"));
@@ -166,6 +167,7 @@ fn ids_are_evicted_by_age_and_by_count() {
     bench.advance(Wall(1));
     assert_eq!(bench.sequencer.ids().count(), 0);
     assert_eq!(bench.commit(with_id(0)), Ok(first + 1), "a name that is forgotten is new");
+
     let many = u64::try_from(COMMIT_IDS_MAX).unwrap();
     for number in 1..many {
         bench.commit(with_id(number)).unwrap();
@@ -182,6 +184,7 @@ fn ids_are_listed_and_restored_in_order() {
     for number in 0..5 {
         bench.commit(with_id(number)).unwrap();
     }
+
     let listed: Vec<(CommitId, Committed)> = bench.sequencer.ids().collect();
     assert!(listed.is_sorted_by_key(|(_, committed)| committed.revision));
     let mut other = Bench::new();

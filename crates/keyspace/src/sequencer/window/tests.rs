@@ -48,6 +48,7 @@ async fn the_window_agrees_with_a_list_of_all_writes() {
                 window.forget(now);
             }
             assert!(window.bytes <= bytes_max.max(1), "the window is bounded");
+
             for _ in 0..8 {
                 let oldest = window.floor();
                 let since = oldest + world.random() % (revision - oldest + 1);
@@ -61,6 +62,7 @@ async fn the_window_agrees_with_a_list_of_all_writes() {
                     changed,
                     "{seed}: {key:?} after {since}"
                 );
+
                 let in_read = |w: &Written| {
                     w.keys.iter().any(|key| read.contains(key))
                         || w.clears.iter().any(|clear| overlap(clear, &read))
@@ -81,6 +83,7 @@ fn evicted_entries_take_no_memory() {
         let key = revision.to_be_bytes();
         window.record(revision, now, [&key[..]].into_iter(), std::slice::from_ref(&clear));
     }
+
     // Five seconds of two entries every ten milliseconds.
     let entries = window.points.len() + window.clears;
     assert!((1_000..=1_004).contains(&entries), "{entries}");

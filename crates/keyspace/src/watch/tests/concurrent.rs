@@ -27,6 +27,7 @@ fn no_watch_misses_the_last_change() {
     let revision = AtomicU64::new(0);
     let last: [AtomicU64; 4] = Default::default();
     let writing = AtomicUsize::new(usize::try_from(WRITERS).unwrap());
+
     // Nothing is written before all readers watch, or a late reader would wait for changes that are over.
     let start = Barrier::new(usize::try_from(WRITERS + READERS).unwrap());
     let keys: Vec<Bytes> = (0..4).map(|i| Bytes::from(format!("k{i}/x"))).collect();
@@ -65,6 +66,7 @@ fn no_watch_misses_the_last_change() {
                 let range = || KeyRange::prefix(format!("k{at}/"));
                 let mut watch = registry.watch(range());
                 start.wait();
+
                 let mut reported = 0;
                 let mut calls = 0_u64;
                 loop {
@@ -79,6 +81,7 @@ fn no_watch_misses_the_last_change() {
                             break;
                         }
                     }
+
                     let cancelled = calls.is_multiple_of(3).then(|| watch.changed().now_or_never());
                     let now = match cancelled.flatten() {
                         Some(now) if now > reported => now,

@@ -78,6 +78,7 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
                 eager.push((range, reader));
             }
         }
+
         let mut changed = Vec::new();
         let mut cleared = Vec::new();
         for _ in 0..=below(3) {
@@ -86,12 +87,14 @@ pub(crate) fn random_watching(seed: u64, rounds: u64) {
             cleared.extend((0..below(4) / 3).map(|_| (revision, range(&below))));
         }
         registry.notify(changed.iter().map(|(r, k)| (*r, k)), cleared.iter().map(|(r, c)| (*r, c)));
+
         let touching = |range: &KeyRange| last_touching(range, &changed, &cleared);
         for (range, reader) in &eager {
             let reported = std::mem::take(&mut *reader.reported.lock());
             let expected: Vec<u64> = touching(range).into_iter().collect();
             assert_eq!(reported, expected, "one wake-up for all that {range:?} was touched by");
         }
+
         for (range, reader) in &mut lazy {
             reader.unreported = touching(range).or(reader.unreported);
             if below(3) == 0 {

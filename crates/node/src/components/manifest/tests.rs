@@ -42,6 +42,7 @@ async fn copied() -> Manifest {
     rows.push((entry("order"), None));
     rows.push((entry("session"), Some(space.now().plus(LIFETIME))));
     rows.push((Row::Counter("order".to_owned()), None));
+
     let mut manifest = Manifest {
         space,
         name: "store".to_owned(),

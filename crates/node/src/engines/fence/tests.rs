@@ -132,6 +132,7 @@ async fn each_kind_of_read_returns_its_own_data_until_the_move() {
         let _stand_in = rig.stand_in("store");
         rig.record("store", false).await;
         rig.other.write(put(ORDER, "paid".into())).await.unwrap();
+
         let read = async || {
             let snapshot = rig.fenced.snapshot(Level::Linearizable).await?;
             let values = match kind {

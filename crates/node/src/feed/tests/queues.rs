@@ -108,6 +108,7 @@ async fn an_aborted_rollout_does_not_let_the_next_one_leave_events_behind() {
         first.send(&[&broker, &store]).await;
         first.send(&[&broker]).await;
         first.release_queues().await;
+
         // Either the record or the running pod stops the next rollout.
         if is_undone {
             first.send(&[&broker, &store]).await;

@@ -126,6 +126,7 @@ async fn check(seed: u64) -> Vec<Rule> {
     if dice.random().is_multiple_of(2) {
         lock_key(&pod, ["orders", "db"][dice.random() as usize % 2]).await;
     }
+
     let after = resources(&servers, |count| dice.random() as usize % count);
     let (wanted, at_reload) = plan_reload(&pod, &after).await;
     let app = pod.app();
@@ -187,6 +188,7 @@ fn edited_resources(edits: Edits, addresses: &[String; 3], databases: &[Redis; 2
         2 => offers.push(at("renamed", 1, databases[0].spec("state.redis", &adopting))),
         _ => {}
     }
+
     match edits.actors {
         0 => offers.push(at("old", 0, store("true"))),
         1 => offers.extend([at("old", 1, store("false")), at("new", 1, store("true"))]),

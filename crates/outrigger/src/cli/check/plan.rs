@@ -49,6 +49,7 @@ impl Plans {
         // The store knows where it has stood in for a component.
         let mut settings = node_settings(layers, &context.environment, ComponentsMode::Auto)?;
         settings.is_dry_run = true;
+
         // Opening it would create a store, against which every plan passes.
         if let DataLocation::Folder(folder) = &settings.data
             && !folder.join(FORMAT_FILE).exists()
@@ -57,6 +58,7 @@ impl Plans {
             return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
                 .help("name the store of the app with --data-dir or --store"));
         }
+
         let namespaces = Vec::from_iter(apps.iter().map(|app| app.namespace.as_str()));
         let node = Node::open_enrolled(
             &namespaces,
@@ -66,6 +68,7 @@ impl Plans {
             Arc::new(|_, _| {}),
         )
         .await?;
+
         let planning = async {
             node.open_store_for_dry_run().await?;
             let mut plans = Self::default();
@@ -98,6 +101,7 @@ impl Plans {
                 "No component is added, removed or moved, and no work is left behind.",
             );
         }
+
         let columns =
             [Column("APP", "app"), Column("VERDICT", "verdict"), Column("CHANGE", "change")];
         output::rows(OutputFormat::Table, &columns, &self.steps);

@@ -74,9 +74,11 @@ impl Survey {
             };
             (address, response)
         };
+
         let responses = join_all(file.addresses().into_iter().map(query)).await;
         let statuses =
             responses.iter().filter_map(|(_, response)| Some(&response.as_ref().ok()?.status));
+
         // The first response is that of this folder's node.
         let local = responses.first().and_then(|(_, response)| response.as_ref().ok());
         let cluster = file.cluster.or(local.map(|report| report.status.cluster));
@@ -107,6 +109,7 @@ impl Survey {
                 }
                 _ => {}
             }
+
             let unreachable_from = Vec::new();
             nodes.push(SurveyedNode {
                 member,
@@ -117,6 +120,7 @@ impl Survey {
             });
         }
         nodes.sort_by(|one, other| one.member.address.cmp(&other.member.address));
+
         let mut survey = Self::with_links(nodes);
         let revision = async |address: String| {
             world.sleep(CATCH_UP_INTERVAL).await;
@@ -287,12 +291,14 @@ mod tests {
                 health: Health { knows_links: true, ..Health::default() },
             };
             change(&mut status);
+
             let member = Member { node, address: format!("n{node}"), is_voter: true };
             let response = Ok(super::Report { status, skew_ms: 0 });
             let unreachable_from = Vec::new();
             SurveyedNode { member, response, unreachable_from, lacks: None, is_elsewhere: false }
         };
         let mut survey = Survey::with_links((1..=3).map(node).collect());
+
         // The third node keeps up, and the first does not.
         let later = async |address: String| Some(if address == "n3" { 9 } else { 1 });
         futures_util::FutureExt::now_or_never(survey.find_lagging(later)).unwrap();
@@ -317,6 +323,7 @@ mod tests {
         let expected = "it is in contact with no leader, and n2, n3 cannot reach it; open its port, or repair the network";
         assert_eq!(closed, [expected, "", ""]);
         assert_eq!(problems(|status| status.health.missed = vec![(1, 1)]), ["", "", ""]);
+
         let disks = problems(|status| {
             status.is_full = status.node == 1;
             status.health.stall_ms = (status.node == 3).then_some(4_000);

@@ -111,6 +111,7 @@ async fn serve(args: ControllerArgs, context: &Context) -> Result<(), Failure> {
         instance: settings.pod_name.clone(),
     };
     logging::install(&log, context.world.clone())?;
+
     let api = Api::connect(context.world.clone()).await.map_err(failed)?;
     let injector =
         Injector { resources: args.sidecar_resources, pull_policy: args.sidecar_pull_policy };
@@ -130,6 +131,7 @@ fn settings(args: &ControllerArgs, context: &Context) -> Result<Settings, Failur
     let store = required(args.store.as_deref(), "--store")?;
     // Any other URL may have a password, which every pod would get.
     super::k8s::require_cluster(&store)?;
+
     let secret = required(context.environment.get(SECRET_VARIABLE), SECRET_VARIABLE)?;
     let previous = context.environment.get("OUTRIGGER_CLUSTER_PREVIOUS_SECRET");
     let store_root =
@@ -138,6 +140,7 @@ fn settings(args: &ControllerArgs, context: &Context) -> Result<Settings, Failur
                 .at(SECRET_VARIABLE)
                 .why(error)
         })?;
+
     Ok(Settings {
         namespace: required(args.namespace.as_deref(), "--namespace")?,
         name: args.name.clone(),

@@ -32,6 +32,7 @@ pub(super) async fn check(
     for runtime in running {
         stores.entry(runtime.data_dir.clone().ok_or(runtime.pid)).or_default().push(runtime);
     }
+
     let mut report = Report::default();
     for runtimes in stores.values() {
         report.add_store(runtimes, context).await;
@@ -42,6 +43,7 @@ pub(super) async fn check(
     } else if report.findings.is_empty() && !stores.is_empty() {
         findings.push(passed(GROUP, "the running apps have no problems"));
     }
+
     // A runtime lists the findings about its files, which may have been read here too.
     let of_files: Vec<&str> = findings
         .iter()
@@ -73,6 +75,7 @@ impl Report {
                 break;
             }
         }
+
         match answer {
             None => return,
             Some(Ok(list)) => {

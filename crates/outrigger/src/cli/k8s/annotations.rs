@@ -130,6 +130,7 @@ impl Annotations {
                 (_, Some(value)) => value,
                 (_, None) => continue,
             };
+
             let setting = row(key);
             let values = value.split(|c| c == ',' && setting.value_type == ValueType::List);
             let values: Vec<String> = values.map(|value| value.trim().to_owned()).collect();

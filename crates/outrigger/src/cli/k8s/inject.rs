@@ -52,6 +52,7 @@ pub(super) fn run(args: &InjectArgs) -> Outcome {
         }
         output::note(&format!("warning: {issue}"));
     }
+
     // Printed at the end: `kubectl apply` must not get half of a file.
     let mut text = String::new();
     let mut injected = 0;
@@ -60,6 +61,7 @@ pub(super) fn run(args: &InjectArgs) -> Outcome {
         injected += inject(&mut object, args).map_err(|failure| failure.at(&document.origin))?;
         text.push_str(&document.rewrite(&object));
     }
+
     if injected == 0 {
         output::note("warning: no pod has the annotation dapr.io/enabled: \"true\"");
     }
@@ -78,18 +80,21 @@ fn inject(object: &mut Value, args: &InjectArgs) -> Result<usize, Failure> {
     {
         return items.iter_mut().map(|item| inject(item, args)).sum();
     }
+
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let warn = |text: &str| output::note(&format!("warning: {kind} {name}: {text}"));
     if object["apiVersion"].as_str().is_some_and(|version| version.starts_with("dapr.io/")) {
         let map = if kind == "Configuration" { CONFIG_VOLUME } else { RESOURCES_VOLUME };
         warn(&format!("sidecars do not read custom resources; put it into the ConfigMap {map}"));
     }
+
     let template = match &*kind {
         "Pod" => "",
         "CronJob" => "/spec/jobTemplate/spec/template",
         "PodTemplate" => "/template",
         _ => "/spec/template",
     };
+
     let is_misplaced = Annotations::are_enabled(object);
     let Some(pod) = object.pointer_mut(template).filter(|pod| Annotations::are_enabled(pod)) else {
         if is_misplaced {
@@ -99,6 +104,7 @@ fn inject(object: &mut Value, args: &InjectArgs) -> Result<usize, Failure> {
         }
         return Ok(0);
     };
+
     let mut annotations = Annotations::of(pod)?;
     let base = base(&mut annotations, &name, kind.ends_with("Job"), args);
     replace_sidecar(&mut pod["spec"], &mut annotations, &base)?;
@@ -136,6 +142,7 @@ fn base(annotations: &mut Annotations, workload: &str, is_job: bool, args: &Inje
             json!({ "name": RESOURCES_VOLUME, "mountPath": RESOURCES_DIR }),
         ],
     };
+
     if base.config.is_some() {
         base.volumes.push(json!({ "name": CONFIG_VOLUME, "configMap": { "name": CONFIG_VOLUME } }));
         base.mounts.push(json!({ "name": CONFIG_VOLUME, "mountPath": CONFIG_DIR }));
@@ -154,6 +161,7 @@ fn replace_sidecar(
     for app in list(spec, "containers")? {
         remove(app, "volumeMounts", &[SOCKETS]);
     }
+
     let sidecar = Sidecar::prepare(spec, annotations, base)?;
     for app in list(spec, "containers")? {
         for variable in sidecar.app_env() {

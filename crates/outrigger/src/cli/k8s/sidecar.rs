@@ -52,6 +52,7 @@ impl Sidecar {
         if list(spec, "containers")?.is_empty() {
             return Err(invalid("the pod has no containers"));
         }
+
         let (flags, layers) = annotations.flags(&base.default_app_id)?;
         AppSettings::read(&layers, &base.default_app_id, false)
             .map_err(|failure| invalid(failure.what()))?;
@@ -61,6 +62,7 @@ impl Sidecar {
         }
         list(spec, "volumes")?.extend_from_slice(&base.volumes);
         mount(spec, &mut container, annotations)?;
+
         let drain =
             ["shutdown.block", "shutdown.grace"].into_iter().filter_map(|key| layers.duration(key));
         let needed = drain.fold(EXIT_SECONDS, |sum, time| sum.saturating_add(time.as_secs()));
@@ -115,6 +117,7 @@ fn container(
     args.extend_from_slice(&base.flags);
     args.extend(flags);
     args.extend(base.config.iter().map(|config| format!("--config={config}")));
+
     let seccomp = annotations.take("sidecar-seccomp-profile-type");
     let mut container = json!({
         "name": SIDECAR_CONTAINER,
@@ -135,6 +138,7 @@ fn container(
             "seccompProfile": { "type": seccomp.as_deref().unwrap_or("RuntimeDefault") },
         },
     });
+
     for kind in ["liveness", "readiness"] {
         for (name, field) in [
             ("delay-seconds", "initialDelaySeconds"),
@@ -148,6 +152,7 @@ fn container(
             }
         }
     }
+
     for resource in ["cpu", "memory"] {
         for bound in ["request", "limit"] {
             if let Some(quantity) = annotations.take(&format!("sidecar-{resource}-{bound}")) {
@@ -178,6 +183,7 @@ fn ports(layers: &Layers) -> Result<Value, Failure> {
         return Err(invalid(format!("port {port} is used twice in the pod"))
             .help("change dapr.io/app-port, dapr.io/grpc-port, dapr.io/internal-grpc-port or dapr.io/metrics-port"));
     }
+
     let named =
         [("dapr-health", Some(HEALTH_PORT)), ("dapr-metrics", metrics), ("dapr-internal", direct)]
             .into_iter();
@@ -201,6 +207,7 @@ pub(super) fn environment(
     {
         env.extend(annotations.take(annotation).map(|from| secret(name, &from, "token")));
     }
+
     for (name, value) in annotations.pairs("env", '=')? {
         set(&mut env, variable(&name, &value));
     }
@@ -228,6 +235,7 @@ fn mount(
             mounts.push(json!({ "name": SOCKETS, "mountPath": path }));
         }
     }
+
     let volumes = list(spec, "volumes")?;
     let mounts = list(sidecar, "volumeMounts")?;
     for (annotation, read_only) in [("volume-mounts", true), ("volume-mounts-rw", false)] {

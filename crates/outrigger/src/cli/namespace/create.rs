@@ -74,6 +74,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
         }
         return args.named.done("is isolated already, and no further data has moved");
     }
+
     let plan = Plan::make(store, &BLOCKS, name, &choices).await?;
     show(&plan, format);
     plan.check()?;
@@ -86,6 +87,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
     let leaving = Leaving::read(store, name).await.map_err(store_failed)?;
     common.data.check_stopped(store, |app| leaving.contains(app), context).await?;
     audit(store, "CreateNamespace", context).await;
+
     let world = &*context.world;
     transfer::create_with_grants(
         store,
@@ -102,6 +104,7 @@ pub(super) async fn run(args: &CreateArgs, store: &Space, context: &Context) -> 
             "{name} has missed {count} of the granted events; see `outrigger doctor`"
         ));
     }
+
     // In other formats, the plan is the whole output.
     if format == OutputFormat::Table {
         args.named.done("is isolated")
@@ -120,6 +123,7 @@ impl CreateArgs {
                 patterns.iter().map(|text| Choice { pattern: text.trim().to_owned(), action }),
             );
         }
+
         // Last, so that they overrule another choice for the same topic.
         for topic in &self.receive {
             choices.push(Choice { pattern: format!("topic/{topic}"), action: Action::Copy });
@@ -157,9 +161,11 @@ async fn check_schemas(args: &CreateArgs, plan: &Plan, store: &Space) -> Result<
             parted.push(dataset.name.as_str());
         }
     }
+
     if parted.is_empty() {
         return Ok(());
     }
+
     let side = if *schemas == Action::Leave { "in" } else { "outside" };
     let what = format!(
         "{side} {}, the events of {} would lose their schemas, and not be checked or upcast",
@@ -170,6 +176,7 @@ async fn check_schemas(args: &CreateArgs, plan: &Plan, store: &Space) -> Result<
         output::note(&what);
         return Ok(());
     }
+
     let flag = if *schemas == Action::Leave { "--leave" } else { "--move" };
     Err(Failure::new("OUTR-0001", Exit::Usage, what)
         .help(format!("add `--copy {SCHEMAS}`, or `{flag} {SCHEMAS}` if you want that")))
@@ -191,6 +198,7 @@ fn show(plan: &Plan, format: OutputFormat) {
     if plan.datasets.is_empty() && format == OutputFormat::Table {
         return output::note("it has no data yet");
     }
+
     let rows = plan.datasets.iter().map(|(dataset, (extent, action))| {
         let action = match action {
             Action::Move => "move",

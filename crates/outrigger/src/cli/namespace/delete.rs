@@ -44,6 +44,7 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
         catalog::cancel_creation(store, name).await?;
         return named.done("is no longer being created, and its data is where it was");
     }
+
     let range = store.under(prefix_of(namespace.own_range(name)?));
     named.common.data.check_stopped(&range, |_| true, context).await?;
     let stored = all_blobs(&range).await.map_err(store_failed)?;
@@ -56,6 +57,7 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
     }
     check_confirmed(args.yes, format!("this deletes all data of the namespace {name} for good"))?;
     audit(store, "DeleteNamespace", context).await;
+
     // First, since only the namespace's rows know their names.
     for location in &args.delete_payloads {
         let deleted = delete_payloads(stored.clone(), location.clone(), context).await?;
@@ -66,6 +68,7 @@ pub(super) async fn run(args: &DeleteArgs, store: &Space, context: &Context) -> 
         }
         output::note(&format!("payloads deleted from {location}: {deleted}"));
     }
+
     // A later namespace of this name may be another team's.
     let hosts = HostList::new(store.clone());
     for host in hosts.all().await.map_err(source_failed)? {

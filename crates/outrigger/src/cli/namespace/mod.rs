@@ -82,6 +82,7 @@ pub(super) async fn run(args: NamespaceArgs, context: Context) -> Outcome {
         Grant(args) | Revoke(args) => &args.named.common,
         Restore(args) => &args.named.common,
     };
+
     let work = async |store: &Space| match &args.subcommand {
         Create(args) => Box::pin(create::run(args, store, context)).await,
         List(common) => show::list(store, common.output.format()).await,

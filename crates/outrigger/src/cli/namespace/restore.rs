@@ -52,12 +52,14 @@ pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) ->
         common.data.check_stopped(&range, |_| true, context).await?;
         check_confirmed(args.yes, format!("this replaces all data of the namespace {name}"))?;
     }
+
     let scratch = args.scratch_dir.clone().map_or_else(|| common.data.folder(context), Ok)?;
     let folder = scratch.join(UNPACKED_BACKUPS).join(name);
     // An interrupted restore leaves it behind.
     drop(fs::remove_dir_all(&folder));
     let restored = restore_through(folder.clone(), args, store, context).await;
     drop(fs::remove_dir_all(folder));
+
     let staged = restored?;
     note_skipped(&staged.skipped);
     note_remains(staged.unfinished, staged.missing.map(|missing| missing.to_string()).as_deref());
@@ -69,11 +71,13 @@ pub(super) async fn run(args: &RestoreArgs, store: &Space, context: &Context) ->
             ));
         }
     }
+
     if namespace.phase() == Phase::Deleted {
         output::note(
             "its quotas, grants, tokens and API keys were deleted with it: make them anew",
         );
     }
+
     let last = staged.restored.last;
     args.named.done(&format!(
         "is as it was at revision {}, {}",
@@ -92,6 +96,7 @@ async fn restore_through(
     let unusable = || failed(&args.location, WHAT);
     let mut options = RestoreOptions::default();
     options.namespace = Some(name.clone());
+
     let staging = args.key.source(&args.location, WHAT, context)?.stage(
         args.point.goal(),
         options,
@@ -104,6 +109,7 @@ async fn restore_through(
     if staged.restored.last.revision > store.latest_revision().await.map_err(store_failed)? {
         return Err(unusable().why("it is ahead of this store, so it is a backup of another one"));
     }
+
     match provenance(store, staged.source_id).await.map_err(store_failed)? {
         Provenance::Foreign if !args.from_other_store => {
             return Err(unusable()
@@ -115,6 +121,7 @@ async fn restore_through(
         }
         Provenance::Own | Provenance::Foreign => {}
     }
+
     let engine = staged.open(store.world()).map_err(|error| unusable().why(error))?;
     let backup = Space::new(engine.clone(), context.world.clone());
     if catalog::get(&backup, name).await.map_err(store_failed)?.phase() != Phase::Isolated {
@@ -125,6 +132,7 @@ async fn restore_through(
     }
     audit(store, "RestoreNamespace", context).await;
     mark_restored(store).await.map_err(store_failed)?;
+
     let left_out =
         transfer::restore(store, &backup, &BLOCKS, name, &mut copy_progress(&*context.world)).await;
     engine.close().await;

@@ -152,18 +152,21 @@ pub(super) async fn grant(
     if is_granted {
         named.common.data.check_upgraded(store, context).await?;
     }
+
     if !without_pods {
         for side in [&named.name, to] {
             check_name_of_pods(side, store, context).await?;
         }
     }
     audit(store, if is_granted { "Grant" } else { "RevokeGrant" }, context).await;
+
     let grants = Vec::from_iter(calls.iter().chain(topic).map(grant));
     if is_granted && !allow_duplicates {
         for grant in &grants {
             check_no_duplicates(store, grant).await?;
         }
     }
+
     catalog::set_grants(store, &grants, is_granted).await?;
     context.world.sleep(HEARD_WITHIN).await;
     for grant in &grants {
@@ -193,6 +196,7 @@ async fn check_name_of_pods(
             "name them as {of_pods}, or add --without-pods if you mean the other apps"
         )));
     }
+
     let (layers, _) = Flags::default().layers_in(context)?;
     if !layers.switch("cluster.admit-pods") {
         return Ok(());

@@ -93,6 +93,7 @@ pub(super) async fn one(Named { name, common }: &Named, store: &Space) -> Outcom
         }
         output::note("this is the data of all namespaces that were never created");
     }
+
     let status = NamespaceStatus::new(
         name,
         namespace,
@@ -103,6 +104,7 @@ pub(super) async fn one(Named { name, common }: &Named, store: &Space) -> Outcom
         output::detail(format, "name", &status);
         return Ok(ExitCode::SUCCESS);
     }
+
     output::rows(format, &NAMESPACE, &[summary(&status)]);
     if !status.grants.is_empty() {
         output::line("");

@@ -39,6 +39,7 @@ pub(super) async fn with_node<T>(
     )
     .await?;
     node.open_store().await?;
+
     let done = work(&node, &launch.apps[0].settings).await;
     node.close_store(GRACE).await;
     done
@@ -88,6 +89,7 @@ pub(super) fn rewrite(entry: &Listed, current: Option<&Item>, world: &dyn World)
     if left.is_some_and(|left| left.is_zero()) {
         return None;
     }
+
     Some(Change::Set(Set {
         key: entry.key.clone(),
         data: data.clone(),
@@ -110,6 +112,7 @@ pub(super) async fn write(
         return Ok(true);
     }
     store.encryption.encrypt(&mut changes).map_err(|error| failed(name, "written", &error))?;
+
     let deadline = Deadline::after(world, WRITE_TIMEOUT);
     let applied = match &store.store {
         AnyStore::External(store) => store.apply_bulk(changes, deadline).await,

@@ -132,6 +132,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         let what = format!("{from} cannot be copied to itself");
         return Err(Failure::new("OUTR-0001", Exit::Usage, what));
     }
+
     let world = Arc::clone(&context.world);
     let copied = with_node(&args.flags, context, async |node, app| {
         let find = async |name: &str| match name.strip_prefix(EMBEDDED) {
@@ -144,9 +145,11 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if let Some(space) = node.space_of_caches(app)? {
             await_caches(&args, &space, &source.store).await?;
         }
+
         let is_for_move = from.strip_prefix(EMBEDDED) == Some(to) && !target.store.can_list();
         let moved_apps = if is_for_move { node.moved_apps(app, to) } else { Vec::new() };
         let has_keys = target.encryption.primary.is_some() || target.encryption.secondary.is_some();
+
         // The target of a move cannot be encrypted anew, and apps that have moved write to it. The start of each app checks its copy.
         let only_app = args.only_app || (is_for_move && has_keys) || !moved_apps.is_empty();
         let args = CopyArgs { only_app, ..args.clone() };
@@ -161,6 +164,7 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
             manifest.mark(&target.store).await.map_err(|error| failed(to, "written", &error))?;
             manifest.begin().await.map_err(|error| failed(MANIFEST, "written", &error))?;
         }
+
         // Keys keep their prefix, and `embedded:NAME` has no `keyPrefix` of its own.
         let app_prefix = if from.starts_with(EMBEDDED) { &target.prefix } else { &source.prefix };
         let location = manifest.as_ref().map(Manifest::location);
@@ -189,11 +193,13 @@ pub(super) async fn run(args: CopyArgs, context: Context) -> Outcome {
         if copy.counts.kept == 0 {
             copy.journal.mark_complete().await?;
         }
+
         Box::pin(copy.pass_over_target()).await?;
         copy.finish_actors(&app.id).await?;
         copy.refuse_partial().await?;
         Ok((copy.counts, Vec::from_iter(copy.left_out)))
     });
+
     let (counts, left_out) = copied.await?;
     report(&args, &counts, &left_out);
     Ok(ExitCode::SUCCESS)
@@ -209,6 +215,7 @@ async fn await_caches(args: &CopyArgs, space: &Space, source: &AnyStore) -> Resu
     if args.dry_run || args.partial {
         return Ok(());
     }
+
     let is_flushed = is_flushed_within(space, name, source, FLUSHED_WITHIN).await;
     if is_flushed.map_err(|error| failed(name, "read", &error))? {
         return Ok(());
@@ -234,10 +241,12 @@ fn report(args: &CopyArgs, counts: &Counts, left_out: &[String]) {
             text.push_str(&format!("; {count} {what}"));
         }
     }
+
     if !left_out.is_empty() {
         let apps = left_out.join(", ");
         text.push_str(&format!("; the actors of {apps} are NOT copied: each app needs a run with its NAMESPACE and --app-id"));
     }
+
     let mut fields = json!(counts);
     fields["from"] = json!(from);
     fields["to"] = json!(to);
@@ -253,6 +262,7 @@ fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
             "{to} has no etags, so what an app writes there during the copy may be replaced. Stop the apps first."
         ));
     }
+
     if let AnyStore::External(store) = &source.store
         && let Some(what) = store.unlisted()
     {
@@ -260,6 +270,7 @@ fn warn(args: &CopyArgs, source: &OpenStateStore, target: &OpenStateStore) {
             "The {what} of {from} are NOT copied. If apps use them, keep {from}."
         ));
     }
+
     source.notices.iter().chain(&target.notices).for_each(|notice| output::note(notice));
     if source.encryption.primary.is_some() && target.encryption.primary.is_none() {
         output::note(&format!("{from} is encrypted, and its copy in {to} is not."));
@@ -310,6 +321,7 @@ impl Copy<'_> {
         if self.journal.is_complete || *keep_existing || *overwrite {
             return Ok(());
         }
+
         Err(Failure::new("OUTR-0030", Exit::Failed, format!("{moved} has moved to {to} already"))
             .why("no journal tells its new writes from what was copied, so this could undo them")
             .help("check that the address and the name of the database are spelled as for the earlier copy")

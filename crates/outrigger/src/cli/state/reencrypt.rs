@@ -62,6 +62,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             return Err(Failure::new("OUTR-0030", Exit::Failed, what)
                 .help("keep the old key as secondaryEncryptionKey"));
         }
+
         // First, since such a write may reach the store behind the pages that are read.
         if let Some(space) = node.space_of_caches(app)? {
             let pending =
@@ -83,6 +84,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
             finish(&args, &store, read, Arc::clone(&world) as _).await?;
             return Ok((Counts { read, written, skipped: 0 }, store.prefix.clone(), None));
         }
+
         let mut total = Counts::default();
         let mut twins = Twins { node, app, is_checked: false, obstacle: None };
         all_pages(&args, &store, Keys::OfApp, &mut twins, &mut total, &*world).await?;
@@ -96,6 +98,7 @@ pub(super) async fn run(args: ReencryptArgs, context: Context) -> Outcome {
         finish(&args, &store, total.read, Arc::clone(&world) as _).await?;
         Ok((total, store.prefix, twins.obstacle))
     });
+
     let (counts, prefix, obstacle) = counted.await?;
     report(&args, counts, &prefix)?;
     match obstacle {
@@ -112,6 +115,7 @@ fn report(args: &ReencryptArgs, counts: Counts, prefix: &str) -> Result<(), Fail
         return Err(Failure::new("OUTR-0022", Exit::NotFound, what)
             .help("give the --app-id, and the --data-dir or --store, that the app's runtime has"));
     }
+
     let verb = if args.dry_run { "would be written again" } else { "written again" };
     let left = if skipped > 0 { format!("; {skipped} left unencrypted") } else { String::new() };
     output::done(
@@ -238,9 +242,11 @@ async fn page(
         page.entries.retain(|entry| {
             is_of_app(store, &entry.key) || store.encryption.needs_secondary(&entry.item.data)
         });
+
         // The other keys under that prefix are those of another component.
         page.entries
             .retain(|entry| keys != Keys::OfActors || store.actor_key(&entry.key).is_some());
+
         let mut changes = Vec::new();
         let mut skipped = 0;
         for Listed { key, item } in &page.entries {
@@ -253,6 +259,7 @@ async fn page(
                 if is_plain && is_of_actor && has_foreign_actors {
                     continue;
                 }
+
                 if is_plain && !is_of_actor && twins.may_exist(name, store).await {
                     skipped += 1;
                 } else {
@@ -260,6 +267,7 @@ async fn page(
                 }
             }
         }
+
         // An entry that is written in several attempts counts once.
         let read = page.entries.len();
         let counts = Counts { read, written: read.min(written + changes.len()), skipped };

@@ -104,10 +104,12 @@ impl<B> Stored<B> {
         {
             return None;
         }
+
         let left = self.lifetime.fresh_for.saturating_sub(now.since(self.lifetime.stored));
         if directives.min_fresh.is_some_and(|min| left < min) {
             return None;
         }
+
         match self.lifetime.state(now, early, random) {
             EntryState::Fresh => Some(false),
             EntryState::Early => Some(true),

@@ -137,6 +137,7 @@ fn cacheability_follows_the_rfc() {
             Err(Uncacheable::Method),
         ),
     ];
+
     for (request_headers, status, response_headers, in_shared, in_private) in cases {
         let response_headers: Vec<&str> =
             response_headers.iter().copied().chain([const_date()]).collect();
@@ -178,6 +179,7 @@ fn freshness_lifetime_follows_the_headers() {
         assert!(look(&cache, &[], fresh_for - 1).starts_with("fresh"), "{response_headers:?}");
         assert_eq!(look(&cache, &[], *fresh_for), "ask", "{response_headers:?}");
     }
+
     let configured =
         CacheSettings { fresh_for: Duration::from_secs(5), ..CacheSettings::default() };
     let cache = ResponseCache::new(CacheSettings { jitter: 0.0, early: Early::Off, ..configured });
@@ -239,6 +241,7 @@ fn request_directives_and_conditions_are_obeyed() {
         ("if-none-match: *", 1, "304"),
         ("range: bytes=0-1", 1, "bypass"),
     ];
+
     for (request_headers, seconds, found) in cases {
         assert_eq!(
             look(&cache, &[request_headers], *seconds),
@@ -256,6 +259,7 @@ fn stale_responses_are_served_only_where_allowed() {
     keep(&cache, &[], 200, &[generous]).unwrap();
     let found: Vec<String> = [9, 11, 14, 15].map(|seconds| look(&cache, &[], seconds)).into();
     assert_eq!(found, ["fresh 9", "late 1", "late 4", "ask"]);
+
     let request_headers = headers(&[]);
     assert!(
         matches!(cache.lookup(&get(&request_headers), at(12), 1), Lookup::Hit(hit) if hit.is_due)
@@ -303,6 +307,7 @@ fn a_304_refreshes_the_stored_response() {
     };
     let conditions: Vec<_> = stored.conditions().collect();
     assert_eq!(conditions, [(http::header::IF_NONE_MATCH, HeaderValue::from_static("\"1\""))]);
+
     let confirmation = headers(&["cache-control: max-age=30", "content-type: c/d", "x: new"]);
     let fresh = cache.confirm(&get(&request_headers), &stored, &confirmation, times(20)).unwrap();
     assert_eq!((fresh.body, fresh.status), ("body", StatusCode::OK));
@@ -314,6 +319,7 @@ fn a_304_refreshes_the_stored_response() {
         (look(&cache, &[], 49), look(&cache, &[], 50)),
         ("fresh 29".to_owned(), "ask".to_owned())
     );
+
     let gone = headers(&["cache-control: no-store"]);
     assert!(cache.confirm(&get(&request_headers), &stored, &gone, times(50)).is_err());
     assert_eq!(look(&cache, &[], 50), "miss");
@@ -331,11 +337,13 @@ fn variants_are_kept_apart_and_bounded() {
     assert_eq!(look(&cache, &["accept-language: fr"], 1), "miss");
     assert_eq!(look(&cache, &[], 1), "miss");
     assert_eq!(cache.len(), 1);
+
     let request_headers = headers(&["accept-language: de"]);
     let Lookup::Hit(hit) = cache.lookup(&get(&request_headers), at(1), 1) else {
         panic!("not kept")
     };
     assert!(!hit.stored.headers.contains_key("x-hop"));
+
     for n in 0..2 * VARIANTS_MAX {
         keep(&cache, &[&format!("accept-language: x{n}")], 200, &response_headers).unwrap();
     }
@@ -367,6 +375,7 @@ fn a_successful_write_invalidates_the_uri() {
     let request_headers = headers(&[]);
     let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     assert!(matches!(cache.lookup(&post, at(0), 1), Lookup::Bypass));
+
     for (method, status, found) in [
         (Method::POST, 500, "fresh 1"),
         (Method::HEAD, 200, "fresh 1"),
@@ -387,6 +396,7 @@ fn a_response_requested_before_a_write_is_not_stored() {
     let post = RequestHead { method: &Method::POST, ..get(&request_headers) };
     cache.after(&post, StatusCode::NO_CONTENT, at(5));
     assert_ne!(cache.flight_key(&get(&request_headers)), before);
+
     let response_headers = headers(&["cache-control: max-age=60"]);
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let arrives = |asked_at| Times { asked_at, ..times(7) };
@@ -421,6 +431,7 @@ fn bodies_and_bytes_are_bounded() {
     let response = ResponseHead { status: StatusCode::OK, headers: &response_headers };
     let long = cache.keep(&get(&request_headers), &response, "", 4_001, times(0));
     assert_eq!(long.unwrap_err(), Uncacheable::TooLong);
+
     for n in 0..50 {
         let uri = format!("http://shop/{n}");
         let request = RequestHead { uri: &uri, ..get(&request_headers) };

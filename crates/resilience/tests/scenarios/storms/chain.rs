@@ -50,6 +50,7 @@ impl Chain {
                 let status = (self.leaf)(self.world.clone()).await;
                 return (Answer { status, pushback: Pushback::None }, 0);
             }
+
             let context = CallContext::until(deadline).idempotent(Idempotency::Method);
             let class = |(answer, _): &(Answer, u32)| Report {
                 pushback: answer.pushback,
@@ -58,6 +59,7 @@ impl Chain {
                     status => Class::Http(status).into(),
                 }
             };
+
             let stack = Stack::new(&*self.world, &self.policy, &self.states[depth]);
             let called = stack.call(context, &(), class, |attempt, ()| {
                 Arc::clone(&self).hop(depth + 1, attempt.deadline)
@@ -89,6 +91,7 @@ async fn leaf_calls(
         requests: 0.into(),
         propagates_pushback,
     };
+
     let chain = Arc::new(chain);
     let tally = Tally::default();
     let call = |at: Mono| {
@@ -105,6 +108,7 @@ async fn leaf_calls(
     world.sleep(Duration::from_secs(30)).await;
     let all = tally.between(0, 31);
     assert_eq!(u64::from(all.calls), 30 * rate, "every call has ended");
+
     #[expect(clippy::cast_precision_loss, reason = "small")]
     let requests = chain.requests.load(Relaxed) as f64;
     let attempts = requests / f64::from(all.calls);
@@ -180,6 +184,7 @@ async fn an_overloaded_leaf_keeps_its_goodput() {
             Box::new(move |_| Box::pin(server.ask()))
         })
     };
+
     // The capacity is 500 of the 750 calls a second.
     let most = 500.0 / 750.0;
     let (attempts, goodput) = overloaded(Policy::recommended()).await;

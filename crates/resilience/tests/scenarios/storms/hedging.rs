@@ -60,6 +60,7 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
         named.map(|(name, server)| Endpoint::new(name.to_string(), server.clone())),
         world.mono(),
     );
+
     let state = PolicyState::new(&policy);
     let policy = Arc::new(policy);
     let tally = Tally::default();
@@ -81,6 +82,7 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
             let class = |_: &u16| Class::Success;
             let called = stack.call(context, &target, class, |_, place| place.value().ask()).await;
             tally.note(at, called.result == Ok(200), called.attempts);
+
             let since = at.since(Mono(0));
             // Allow two seconds to adapt.
             if since < slower_from || since > slower_from + Duration::from_secs(2) {
@@ -89,6 +91,7 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
             }
         }
     };
+
     let slowing = async {
         world.sleep(slower_from).await;
         for server in &servers[..fleet.slowed] {
@@ -97,6 +100,7 @@ async fn run(policy: Policy, idempotency: Idempotency, fleet: Fleet) -> Outcome 
     };
     tokio::join!(offer(&world, ENDS, |_| fleet.calls_per_second, call), slowing);
     world.sleep(Duration::from_secs(2)).await;
+
     let all = tally.between(0, 30);
     let requests: u64 = servers.iter().map(|server| server.requests.load(Relaxed)).sum();
     #[expect(clippy::cast_precision_loss, reason = "small")]

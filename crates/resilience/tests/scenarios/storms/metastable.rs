@@ -94,6 +94,7 @@ async fn the_recommended_policy_is_back_within_seconds() {
             "{usual}: {back:?} {:?}",
             successes_per_second(&tally)
         );
+
         let all = tally.between(0, usize::try_from(WATCHED).unwrap());
         assert!(all.attempts_each() <= 1.12, "{}", all.attempts_each());
         let during = tally.between(10, 40).goodput();

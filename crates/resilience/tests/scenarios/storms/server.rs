@@ -55,6 +55,7 @@ impl Server {
             queue.idle -= usize::from(begins);
             begins
         };
+
         if begins {
             let work = Arc::clone(self).work();
             let _task = self.world.spawn("worker", Box::pin(work));

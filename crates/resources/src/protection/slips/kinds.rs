@@ -82,6 +82,7 @@ fn wrong_keys(sample: &Sample, seed: usize) -> Vec<Slip> {
         format!("{key}\u{a0}"),
     ]);
     keys.extend(sample.setting.mistaken_for.iter().map(ToString::to_string));
+
     let (rest, value) = sample.without();
     let mapping = parent(&sample.pointer);
     let file = |key: &str| match sample.is_entry {
@@ -104,6 +105,7 @@ fn wrong_values(sample: &Sample) -> Vec<Slip> {
     } else if setting.empty != Empty::Any && !is_shut_anyway {
         values.extend(["null", "''", "' '", "[null]"]);
     }
+
     if sample.owner == "Configuration" {
         values.push("'${UNSET}'");
     }
@@ -120,6 +122,7 @@ fn wrong_values(sample: &Sample) -> Vec<Slip> {
             }
         });
     }
+
     if setting.form == Form::TopicsByApp {
         values.extend(["'a=t;u,b=v'", "'a:t'", "'a=t b=u'", "'*='", "';'"]);
     }
@@ -158,6 +161,7 @@ fn wrong_places(sample: &Sample) -> Vec<Slip> {
             slips.push(slip(format!("under {mapping}"), with(&rest, &target, &value.to_string())));
         }
     }
+
     // The conditions of a route stay valid when a dash makes alternatives of them.
     if right_place.ends_with("/0") && !sample.pointer.contains("/matches") {
         let mut document = rest.clone();
@@ -186,6 +190,7 @@ fn wrong_references(sample: &Sample) -> Vec<Slip> {
         "envRef: UNSET",
         "vaule: a",
     ];
+
     let file = |entry| {
         with(&sample.document, parent(&sample.pointer), &format!("{{name: {name}, {entry}}}"))
     };

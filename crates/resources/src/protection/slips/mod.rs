@@ -43,6 +43,7 @@ impl Sample {
             pointer,
             is_entry,
         };
+
         let mut samples = Vec::new();
         let kind = document["kind"].as_str().unwrap_or(RUN_FILE);
         for setting in declared::fields_of(kind) {
@@ -51,6 +52,7 @@ impl Sample {
                 samples.push(sample(kind, setting, pointer, false));
             }
         }
+
         let type_name = document["spec"]["type"].as_str().unwrap_or_default();
         let entries = document["spec"]["metadata"].as_array().into_iter().flatten();
         for (index, entry) in entries.enumerate() {

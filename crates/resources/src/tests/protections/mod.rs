@@ -120,6 +120,7 @@ fn a_token_that_a_run_file_loses_is_refused() {
     ] {
         assert!(is_refused(field), "{field}");
     }
+
     assert!(
         !is_refused("env: {DAPR_API_TOKEN: a, OTHER: ''}") && !is_refused("environment: {A: b}")
     );

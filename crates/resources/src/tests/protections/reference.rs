@@ -26,6 +26,7 @@ fn row(setting: &Setting) -> String {
         Form::List(one) => format!("list: {}", item(one)),
         Form::TopicsByApp => "topics by app".to_owned(),
     };
+
     let empty = match (setting.empty, setting.form) {
         (Empty::Any, _) => "yes",
         (Empty::Quoted, _) => "as `\"\"`",
@@ -50,6 +51,7 @@ fn the_reference_lists_every_protection() {
             expected.extend(group.settings.iter().map(row));
         }
     }
+
     if std::env::var_os("WRITE_GENERATED").is_some() {
         fs::write(&file, expected).unwrap();
     } else {

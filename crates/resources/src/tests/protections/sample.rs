@@ -51,6 +51,7 @@ fn skeleton(kind: &str) -> Value {
         "Composition" => "{path: /a, parts: {b: {app: c, get: /d}}}",
         other => panic!("a new kind needs a skeleton: {other}"),
     };
+
     let api_version = match kind {
         "Gateway" | "HTTPRoute" | "GRPCRoute" => "gateway.networking.k8s.io/v1",
         "Saga" | "Workflow" | "RoutePolicy" | "Composition" => "outrigger.dev/v1",
@@ -72,6 +73,7 @@ pub(super) fn samples() -> Vec<Sample> {
                 .flat_map(|owner| group.settings.iter().map(|setting| (*owner, setting)))
         })
     };
+
     let mut samples = Vec::new();
     for (kind, setting) in each(declared::FIELDS) {
         let mut document = skeleton(kind);
@@ -81,6 +83,7 @@ pub(super) fn samples() -> Vec<Sample> {
                 *slot(&mut document, &pointer_of(field)) = yaml(field.example);
             }
         }
+
         samples.push(Sample {
             owner: kind.to_owned(),
             setting,
@@ -89,6 +92,7 @@ pub(super) fn samples() -> Vec<Sample> {
             is_entry: false,
         });
     }
+
     for (types, setting) in each(declared::ENTRIES) {
         let owner = types.replace(".*", ".outrigger").replace('*', "bindings");
         let value = if setting.form == Form::One(Item::Secret) {
@@ -133,6 +137,7 @@ impl Sample {
             }
             _ => self.read_resources(file, text),
         };
+
         match issues.into_iter().find(|issue| issue.severity == Severity::Error) {
             Some(issue) => Outcome::Refused(issue),
             None => Outcome::Means(without_origins(&meaning)),

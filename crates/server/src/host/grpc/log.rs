@@ -25,6 +25,7 @@ pub(super) fn served(x: &Call, operation: &'static str, took: Duration, code: Co
             "gRPC API called"
         );
     }
+
     let status = match code {
         Code::Ok => SpanStatus::Unset,
         _ => SpanStatus::Error(message.to_owned()),

@@ -239,6 +239,7 @@ impl Call {
                 Ok(answer)
             })
         };
+
         let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
         let message = answer.as_ref().err().map_or("", Status::message);
         let took = self.started.elapsed(&*host.world);

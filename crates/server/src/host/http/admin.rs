@@ -67,6 +67,7 @@ async fn admit_other_token(x: &Exchange<'_>, fault: Fault) -> Result<(), Fault> 
         return Ok(());
     }
     let Some(review) = x.host.part::<Arc<dyn OperatorReview>>().get() else { return Err(fault) };
+
     let name = x.matched.route.name;
     let operator = review.operator(presented).await.map_err(|why| {
         Fault::new(&catalogue::ADMIN_TOKEN, format!("{name} needs an operator's token: {why}"))
@@ -91,6 +92,7 @@ fn authorize(x: &Exchange<'_>) -> Result<(), Fault> {
         }
         Access::Probe | Access::Read | Access::App | Access::Owner => return Ok(()),
     };
+
     let request_has =
         match x.parts.headers.get(names::ADMIN_TOKEN).filter(|presented| !presented.is_empty()) {
             Some(_) if token.is_in(&x.parts.headers) => return Ok(()),

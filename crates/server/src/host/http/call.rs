@@ -44,6 +44,7 @@ impl<'a, O: Operation> Call<'a, O> {
                 Some(value) => uri.push_str(&format!("/{}", url::query_value(value))),
             }
         }
+
         // Other requests go without the admin token, since their headers may be passed on to an app.
         let token = match route.access {
             Access::Owner | Access::Admin => client.admin_token(),

@@ -42,9 +42,11 @@ pub(crate) fn served(
             "HTTP API called"
         );
     }
+
     if matched.is_probe() {
         return;
     }
+
     let reason = || error.unwrap_or_else(|| status.as_str()).to_owned();
     let failed = status.is_server_error();
     let ended = if failed { SpanStatus::Error(reason()) } else { SpanStatus::Unset };

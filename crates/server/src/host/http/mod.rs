@@ -184,6 +184,7 @@ pub(crate) async fn handle_for_operator(host: &Arc<Host>, request: http::Request
         content: OnceLock::new(),
         span_name: OnceLock::new(),
     };
+
     let mut reply = exchange.serve(body).await.unwrap_or_else(Fault::into_reply);
     if let Some(Whole(content)) = reply.extensions_mut().remove() {
         *reply.body_mut() = body::full(content);

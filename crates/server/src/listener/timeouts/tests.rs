@@ -78,6 +78,7 @@ async fn a_trickling_head_does_not_extend_the_timeout() {
             world.sleep(Duration::from_secs(1)).await;
         }
     };
+
     let (spare, _) = tokio::io::duplex(1);
     fixture.client = spare;
     tokio::select! {
@@ -145,6 +146,7 @@ async fn a_client_that_reads_slowly_is_waited_for() {
             client.read_exact(&mut buffer).await.unwrap();
         }
     };
+
     let writing = server.write_all(&[0; 128]);
     let (written, ()) = tokio::join!(writing, reading);
     written.unwrap();
@@ -195,6 +197,7 @@ async fn a_closing_connection_discards_what_the_client_is_still_sending() {
             }
             std::future::pending().await
         };
+
         tokio::select! {
             biased;
             () = sending => {}

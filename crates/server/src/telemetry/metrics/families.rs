@@ -89,6 +89,7 @@ where
         if let Some(metric) = self.family.get(&set) {
             return metric.clone();
         }
+
         let mut known = self.known.lock();
         let mut set = known.bounded(set);
         if let Some(metric) = self.family.get(&set) {

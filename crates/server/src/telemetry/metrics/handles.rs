@@ -31,6 +31,7 @@ impl<K: Clone + Eq + Hash, V> Handles<K, V> {
         if let Some(value) = table.get(&key) {
             return act(value);
         }
+
         let is_full = table.len() >= ENTRIES_MAX;
         drop(table);
         let value = Arc::new(make());

@@ -84,6 +84,7 @@ impl Metrics {
         registry.register_collector(Box::new(nodes.clone()));
         let outages = Outages::default();
         registry.register_collector(Box::new(outages.clone()));
+
         let next_app = AtomicU32::new(0);
         let apps = RwLock::default();
         let mut registrar =
@@ -168,6 +169,7 @@ impl Metrics {
             return String::new();
         }
         drop(registrar);
+
         // Counters are registered as "unknown" to keep their names; their type is restored here.
         let mut text = String::with_capacity(encoded.len());
         for line in encoded.lines() {
@@ -319,6 +321,7 @@ impl AppMetrics {
                 .into_iter()
                 .for_each(|observer| observer.observe(observation));
         }
+
         let Some(observer) = self.config.observer.get() else { return };
         let labels = (observation.kind == EdgeKind::Call).then(|| self.config.http.load());
         let labels = labels.as_ref().and_then(|labels| labels.as_ref());
@@ -347,6 +350,7 @@ impl AppMetrics {
                 response_bytes: families.http_response_bytes.of(app, []),
             }
         };
+
         let record = |metrics: &handles::HttpHandles| {
             metrics.requests.add(1);
             metrics.responses.add(1);
@@ -446,6 +450,7 @@ impl AppMetrics {
             let latency = latency.of(app, labels());
             handles::OperationHandles { count, latency, _name: Arc::clone(name) }
         };
+
         let key = (name.as_ptr().addr(), static_str_id(operation), ok);
         self.tables.components.with(key, make, |metrics| {
             metrics.count.add(1);
@@ -485,6 +490,7 @@ impl AppMetrics {
                     .invoke_answer_received
                     .of(app, [name.clone(), status.into(), "unary".into()]),
             ];
+
             let mut latencies = vec![families.invoke_latency.of(app, [name, status.into()])];
             let apps = self.node.apps.read();
             if let Some(callee) = apps.get(target) {
@@ -494,6 +500,7 @@ impl AppMetrics {
             }
             handles::CallHandles { counters, latencies }
         };
+
         let apps = self.node.next_app.load(Ordering::Acquire);
         let key = (target.to_owned(), static_str_id(method), status, apps);
         self.tables.calls.with(key, make, |metrics| {

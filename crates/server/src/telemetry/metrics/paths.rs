@@ -45,6 +45,7 @@ impl HttpLabels {
         if metrics.increased_cardinality.is_none() && listed.is_empty() && has_methods {
             return Ok(None);
         }
+
         let mut listed: Vec<String> =
             listed.iter().map(|pattern| format!("/{}", pattern.trim_start_matches('/'))).collect();
         listed.sort_unstable();
@@ -54,6 +55,7 @@ impl HttpLabels {
             add(&mut patterns, pattern)
                 .map_err(|mistake| BadPathPattern { pattern: pattern.clone(), mistake })?;
         }
+
         // A path of an app also stands for its invocation, unless that has a pattern of its own.
         for pattern in listed.iter().filter(|pattern| !pattern.starts_with(INVOKE)) {
             drop(add(&mut patterns, &format!("{INVOKE}{{app_id}}/method{pattern}")));

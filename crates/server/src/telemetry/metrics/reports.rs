@@ -176,6 +176,7 @@ impl Collector for Source<StoreReport> {
         if let Some(folder) = &report.folder {
             folder.encode(&mut encoder)?;
         }
+
         let help = "The failure that an acknowledged write to a state store survives: flush (a power cut), relaxed (the end of the process), memory (nothing).";
         let name = "outrigger_state_store_info";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -205,6 +206,7 @@ impl FolderReport {
                 &[("free_bytes", "Free bytes of the file system of the store.", number(free))],
             )?;
         }
+
         if let Some(node) = &self.cluster {
             let rows = [
                 ("is_leader", "Whether this node leads.", f64::from(node.is_leader)),
@@ -228,6 +230,7 @@ impl FolderReport {
             ];
             gauges(encoder, "outrigger_cluster_", &rows)?;
         }
+
         let Some(engine) = &self.engine else { return Ok(()) };
         let recent = "Changes in the log and not yet in the index, in memory.";
         let age = "The time since the last checkpoint.";
@@ -239,6 +242,7 @@ impl FolderReport {
             ("checkpoint_age_seconds", age, engine.checkpoint_age.as_secs_f64()),
         ];
         gauges(encoder, PREFIX, &rows)?;
+
         let prepared = "Bytes written to preallocate log segments.";
         let rows = [
             ("commits", "Commits that changed something.", number(engine.commits)),
@@ -278,6 +282,7 @@ impl Collector for Source<NodesReport> {
             let help = "The median of how far the clocks of other processes are ahead of this one.";
             gauges(&mut encoder, PREFIX, &[("clock_skew_seconds", help, seconds(skew))])?;
         }
+
         let skews = report.hosts.iter().filter_map(|host| Some((&*host.address, host.skew?)));
         let skews: Vec<(&str, Skew)> = skews.collect();
         if !skews.is_empty() {
@@ -289,6 +294,7 @@ impl Collector for Source<NodesReport> {
                     .encode(family.encode_family(&[("host", address)])?)?;
             }
         }
+
         let pauses_help = "Times that this process was paused, had its clock set, or its heartbeats reached no other process.";
         let refused = "Stamps from other machines refused as too far in the future: one of the clocks is wrong.";
         let rows = [
@@ -330,6 +336,7 @@ impl Collector for Process {
         ];
         let found = found.into_iter().filter_map(|(name, help, value)| Some((name, help, value?)));
         gauges(&mut encoder, "process_", &found.collect::<Vec<_>>())?;
+
         let busy = usage.cpu_seconds.map(|busy| ("cpu_seconds", "User and system CPU time.", busy));
         counters(&mut encoder, "process_", busy.as_slice())?;
         let name = "outrigger_build_info";

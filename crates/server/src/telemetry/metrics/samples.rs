@@ -18,6 +18,7 @@ pub(crate) fn write_samples(text: &mut String, mut samples: Vec<Sample>) {
     samples.sort_by(|a, b| (a.gauge.name, &a.labels).cmp(&(b.gauge.name, &b.labels)));
     // Prometheus refuses a series that appears twice.
     samples.dedup_by(|a, b| (a.gauge.name, &a.labels) == (b.gauge.name, &b.labels));
+
     let mut last = "";
     for Sample { gauge: Declared { name, help, labels: names, .. }, labels, value } in samples {
         if std::mem::replace(&mut last, name) != *name {

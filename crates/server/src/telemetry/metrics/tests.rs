@@ -22,6 +22,7 @@ fn exact_names_and_one_type_line_each() {
         );
         app.component_ready("statestore");
     }
+
     let text = metrics.text();
     let expected = concat!(
         "dapr_http_server_response_count{app_id=\"a\",method=\"GET\",",
@@ -36,6 +37,7 @@ fn exact_names_and_one_type_line_each() {
     );
     assert!(!text.contains("_total_total"));
     assert!(text.contains("_bucket{le=\"+Inf\",app_id="), "{text}");
+
     // A counter has the same name in its type line and in its value lines.
     for head in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = head.split_once(' ').unwrap();
@@ -75,6 +77,7 @@ fn the_configuration_controls_labels_and_error_codes() {
     })
     .unwrap();
     app.failed("state", "ERR_STATE_GET");
+
     let served = Served {
         method: &Method::GET,
         path: "/route",
@@ -84,6 +87,7 @@ fn the_configuration_controls_labels_and_error_codes() {
         took: Duration::ZERO,
     };
     app.http_served(&served, "/orders/7");
+
     let text = metrics.text();
     let counted = r#"_request_count{app_id="a",method="",path="/orders/{id}",status="200"} 1"#;
     assert!(text.contains(counted), "{text}");
@@ -98,6 +102,7 @@ fn labels_have_the_values_that_dashboards_query() {
     app.failed("state", "ERR_MALFORMED_REQUEST");
     app.grpc_served("/s/m", tonic::Code::NotFound, Duration::ZERO);
     app.component_failed("state.redis", "store");
+
     let text = metrics.text();
     for expected in [
         r#"category="service-invocation",error_code="ERR_DIRECT_INVOKE"} 1"#,

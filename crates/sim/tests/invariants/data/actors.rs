@@ -106,6 +106,7 @@ impl Machine {
         let (process, actors, space) = self.runtime()?;
         stage.pause(if stage.is_faulty(100) { 4 * SECOND } else { 20 * MILLI }).await;
         counter.store(value, Relaxed);
+
         let written = id.clone();
         let findings = stage.findings.clone();
         let saving = async move {
@@ -113,6 +114,7 @@ impl Machine {
                 if matches!(ownership, Ownership::Claim(..)) {
                     findings.count("a write under a claim");
                 }
+
                 let body = async |tx: Tx| {
                     let is_owned = ownership.holds::<StoreFault>(&tx).await?;
                     if is_owned {
@@ -124,6 +126,7 @@ impl Machine {
                     }
                     Ok(is_owned)
                 };
+
                 let done = space
                     .transact(Deadline::after(&**space.world(), 5 * SECOND), body)
                     .await
@@ -138,6 +141,7 @@ impl Machine {
                 )
                 .await
         };
+
         if run_in(&process, saving).await? != Ok(Ok(())) {
             stage.findings.count("a refused write");
             return None;
@@ -156,11 +160,13 @@ impl Machine {
                 false => at_once(engine.commit(transaction)),
             }
         });
+
         let space = stage.space(engine, &process, commit);
         let own = Arc::clone(self);
         let actors = hosts.add(&process, space.clone(), LEASE);
         *locked(&self.runtime) =
             Some((Arc::clone(&process), Arc::downgrade(&actors), space.clone()));
+
         let hosting = async move {
             loop {
                 let stop = locked(&own.app).1.child_token();
@@ -223,6 +229,7 @@ impl App for Machine {
                     cache.remove(id);
                     return Ok(Reply::default());
                 };
+
                 let counter = cache
                     .entry(id.to_owned())
                     .or_insert_with(|| Arc::new(self.counters.stored(id).into()));
@@ -230,6 +237,7 @@ impl App for Machine {
                     .then(|| (Arc::clone(counter), ends.clone()))
                     .ok_or_else(|| Cause::Failed.because("no such method"))?
             };
+
             let (sender, result) = tokio::sync::oneshot::channel();
             let handler = ends.run_until_cancelled_owned(
                 self.own.upgrade().unwrap().increment(id.to_owned(), counter),
@@ -237,6 +245,7 @@ impl App for Machine {
             self.counters
                 .stage
                 .spawn(async move { sender.send(handler.await).unwrap_or_default() });
+
             let result = result
                 .await
                 .ok()
@@ -275,6 +284,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         let own = Arc::clone(&machine);
         let hosts = Arc::clone(&hosts);
         let settings = settings.clone();
+
         // Faults are apart, so that slots come back.
         let slow = Arc::clone(&stage);
         let late = stage.pause(20 * SECOND);
@@ -292,6 +302,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         stage.spawn(Arc::clone(&machine).disturb());
         machines.push(machine);
     }
+
     for id in IDS.into_iter().chain(IDS) {
         let own = Arc::clone(&stage);
         let machines = machines.clone();
@@ -306,6 +317,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
             }
         });
     }
+
     stage.judge.sleep(40 * SECOND).await;
     stage.calm.cancel();
     stage.judge.sleep(15 * SECOND).await;

@@ -177,6 +177,7 @@ fn run<F: Future<Output = ()> + Send + 'static>(
         findings: findings.next(),
         calm: CancellationToken::new(),
     });
+
     Outcome::of(&run, with_lines, || {
         let playing =
             play(Arc::clone(&stage), ["a", "b", "c", "d"].map(|name| run.node(name)).into());
@@ -186,6 +187,7 @@ fn run<F: Future<Output = ()> + Send + 'static>(
             playing.await;
             ending.cancel();
         });
+
         let has_ended = run.run_until(150 * SECOND, || done.is_cancelled());
         stage
             .findings

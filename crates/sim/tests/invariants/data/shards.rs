@@ -149,6 +149,7 @@ impl Play {
             if kind < 3 {
                 continue;
             }
+
             let change = leaves.map_or(Change::Delete(Delete::new(key(at))), |it| {
                 Change::Set(Set { etag, ..Set::new(key(at), it.to_string()) })
             });
@@ -156,6 +157,7 @@ impl Play {
                 Operation { finds, leaves: Some(leaves), began: self.now(), ended: None };
             let index = locked(&self.histories)[at].len();
             locked(&self.histories)[at].push(Some(operation));
+
             let result =
                 store.apply(vec![change], Deadline::after(&*stage.judge, 30 * SECOND)).await;
             locked(&self.histories)[at][index] = match result {
@@ -231,6 +233,7 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
         strategy,
         histories: Mutex::default(),
     });
+
     // Half of the runs take over a store that has the keys.
     let own = play.open(&stage.judge);
     let is_adopted = stage.below(2) == 0;
@@ -239,6 +242,7 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
     while !(is_adopted && play.store(0, &stage.judge).apply(changes(), soon()).await.is_ok()
         || own.apply_bulk(changes(), soon()).await.is_ok())
     {}
+
     for node in nodes.into_iter().take(3) {
         let play = Arc::clone(&play);
         stage.spawn(Arc::clone(&stage).disturb(node, move |process| {
@@ -252,12 +256,14 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
             );
         }));
     }
+
     stage.judge.sleep(20 * SECOND).await;
     stage.calm.cancel();
     stage.judge.sleep(2 * SECOND).await;
     while own.status(None).await.unwrap().moving.is_some() {
         stage.judge.sleep(SECOND).await;
     }
+
     for at in 0..KEYS.0 {
         play.read(&own, at).await.unwrap();
         let history: Vec<_> = locked(&play.histories)[at].iter().flatten().copied().collect();
@@ -265,6 +271,7 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>) {
             stage.findings.report(format!("{} is not linearizable: {history:?}", key(at)));
         }
     }
+
     let mut stored = Vec::new();
     for shard in 0..play.engines.len() {
         let entries = play.store(shard, &stage.judge).list("", None, 1_000).await.unwrap().entries;
@@ -285,6 +292,7 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
         strategy: Strategy::Hash,
         histories: Mutex::default(),
     };
+
     let judge = &stage.judge;
     let keys = (0..KEYS.1).map(key).collect::<Vec<_>>();
     let own = play.open(judge);
@@ -292,10 +300,12 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
     let soon = || Deadline::after(&**judge, 30 * SECOND);
     let values = || keys.iter().map(|key| Change::Set(Set::new(key, "0"))).collect();
     while play.store(0, judge).apply(values(), soon()).await.is_err() {}
+
     let pin = MapChange::Pin { pattern: "k*".to_owned(), shard: "1".to_owned() };
     while !own.change(&pin, false).await.is_ok_and(|plan| plan.changes)
         && !own.status(None).await.is_ok_and(|it| !it.pins.is_empty())
     {}
+
     let mover = Arc::clone(&own);
     let mut states = Vec::new();
     let count = 2 + stage.below(6);
@@ -309,6 +319,7 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
         }
         judge.sleep(MILLI).await;
     }
+
     let earlier = &states[stage.below(states.len())];
     let all: BTreeSet<_> = states.iter().flatten().map(|(key, _)| key).chain(&keys).collect();
     let back = |key: &&String| match earlier.iter().find(|it| it.0 == **key) {
@@ -317,6 +328,7 @@ async fn fail_over(stage: Arc<Stage>, _: Vec<Node>) {
     };
     stage.calm.cancel();
     while target.apply(all.iter().map(back).collect(), soon()).await.is_err() {}
+
     judge.sleep(60 * SECOND).await;
     match own.get_many(&keys).await {
         Ok(found) if found.iter().all(Option::is_some) => stage.findings.count("a whole move"),

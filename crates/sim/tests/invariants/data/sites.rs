@@ -49,6 +49,7 @@ async fn a_context_stays_short_however_often_a_site_starts_empty() {
         };
         Site::new(Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world)), settings)
     };
+
     let follow = async |follower: &Site, (name, server): (&str, &Site)| {
         let there = mpsc::channel(2);
         let back = mpsc::channel(2);
@@ -57,6 +58,7 @@ async fn a_context_stays_short_however_often_a_site_starts_empty() {
         let linked = async { tokio::join!(follower.call(one, name, true), server.answer(other)) };
         drop(outrigger_kernel::within(&*world, Deadline::after(&*world, SECOND), linked).await);
     };
+
     let hub = site("hub", &["edge", "far"]);
     let far = site("far", &["hub"]);
     let keys = ["a".to_owned()];
@@ -70,15 +72,18 @@ async fn a_context_stays_short_however_often_a_site_starts_empty() {
             .unwrap();
         follow(&far, ("hub", &hub)).await;
         follow(&hub, ("edge", &edge)).await;
+
         let read = Session::new(Arc::clone(&hub), &context);
         assert_eq!(
             read.get_many(&keys).await.unwrap()[0].as_ref().unwrap().data,
             start.to_string()
         );
+
         context = read.response_headers().remove(0).1;
         assert!(context.len() < 700, "{context}");
         assert!(Session::new(Arc::clone(&far), &context).get_many(&keys).await.is_err(), "{start}");
     }
+
     follow(&far, ("hub", &hub)).await;
     assert_eq!(
         Session::new(far, &context).get_many(&keys).await.unwrap()[0].as_ref().unwrap().data,
@@ -183,6 +188,7 @@ impl Play {
             }
             Ok(committed)
         });
+
         let store = Session::new(self.runtime(at, commit), "");
         while stage.goes_on(800 * MILLI).await {
             // A key that is always set shows the dot of a write, also while the site merges.
@@ -222,12 +228,14 @@ impl Play {
                 };
                 drop(self.nodes[at].process().spawn("link", Box::pin(using)));
             }
+
             let carry = async |mut from: mpsc::Receiver<Message>, to: mpsc::Sender<Message>| {
                 while let Some(message) = from.recv().await {
                     stage.pause(60 * MILLI).await;
                     drop(to.send(message).await);
                 }
             };
+
             let cut = async {
                 if !stage.goes_on(12 * SECOND).await {
                     std::future::pending::<()>().await;
@@ -283,6 +291,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         writes: Mutex::default(),
         restored: Mutex::default(),
     });
+
     for (at, node) in play.nodes.iter().enumerate() {
         let own = Arc::clone(&play);
         let backup = Arc::new(Mutex::new(None::<Arc<Memory>>));
@@ -293,6 +302,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
                 locked(&own.restored).insert(at);
                 locked(&own.engines)[at] = backup;
             }
+
             let site = own.runtime(at, plainly());
             let later = Arc::clone(&backup);
             let engine = own.engine(at);
@@ -307,6 +317,7 @@ async fn play(stage: Arc<Stage>, mut nodes: Vec<Node>) {
         }));
         play.peers(at).for_each(|peer| stage.spawn(Arc::clone(&play).link(at, peer)));
     }
+
     for round in 0.. {
         stage.judge.sleep(250 * MILLI).await;
         let vectors: Vec<_> = (0..play.nodes.len()).map(|at| play.check(at)).collect();

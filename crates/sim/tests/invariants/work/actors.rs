@@ -157,6 +157,7 @@ impl Carts {
                     .map(|_| model.time())
                     .collect(),
             });
+
             // A timer ends when its actor moves or is idle.
             let may_move = model.plan.has_faults
                 || self.idle.is_some()
@@ -167,6 +168,7 @@ impl Carts {
         if kind == "call" {
             return self.call(number, spec).await;
         }
+
         let schedule = Some(format!("@every {}ms", spec.every.as_millis()));
         let repeats = Some(spec.runs.len() as u32);
         let new = NewJob {
@@ -176,6 +178,7 @@ impl Carts {
             data: number.to_string().into(),
             ..NewJob::default()
         };
+
         if self.set(&spec, Job::planned(new, model.wall(spec.due)).ok()).await {
             self.expect(&spec, 0, spec.due);
             if model.chance(300) {
@@ -259,6 +262,7 @@ impl Cart {
             ledger.broken(format!("{name} starts during another turn"));
         }
         model.sleep(spec.runs[run]).await;
+
         let commit = async |ownership: Ownership| {
             if matches!(ownership, Ownership::Claim(..)) {
                 ledger.seen("a turn that outlasts its slot");
@@ -267,6 +271,7 @@ impl Cart {
             let held = space.transact(Deadline::after(&**space.world(), 5 * SECOND), holds).await;
             held.is_ok_and(|(is_owned, _)| is_owned).then_some(()).ok_or(())
         };
+
         let is_saved = Box::pin(self.actors.upgrade()?.write(
             (TYPE, &spec.id),
             commit,
@@ -277,6 +282,7 @@ impl Cart {
         if !is_saved && !ledger.has_faults_since(Duration::ZERO) {
             ledger.broken(format!("the write of {name} is refused"));
         }
+
         if run + 1 < spec.runs.len() {
             self.carts.expect(&spec, run + 1, ledger.now() + spec.every);
         }

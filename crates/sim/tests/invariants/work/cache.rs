@@ -63,6 +63,7 @@ impl Block for Cached {
             writes_back: model.chance(600),
             writes: Mutex::new([(); 2].map(|()| vec![(None, Some(Duration::ZERO))])),
         });
+
         for key in 0..KEYS.len() {
             model.spawn(Duration::ZERO, Arc::clone(&own).writer(key));
             model.spawn(Duration::ZERO, Arc::clone(&own).reader(key));
@@ -132,6 +133,7 @@ impl Cached {
                 Change::Set(Set::new(KEYS[key], it))
             });
             locked(&self.writes)[key].push((value, None));
+
             let own = Arc::clone(&self);
             let deadline = Deadline::after(&*self.model.judge, 10 * SECOND);
             let write = async move |cache: Arc<Cache>| {
@@ -143,6 +145,7 @@ impl Cached {
                 writing.end(true).await;
                 result
             };
+
             if self.servers.request(&format!("write {number} of {}", KEYS[key]), write).await
                 == Some(Ok(()))
             {
@@ -168,6 +171,7 @@ impl Cached {
                 model.ledger.seen("a hit");
                 Ok(items)
             };
+
             if let Some(Ok(mut items)) =
                 self.servers.request(&format!("a read of {}", KEYS[key]), read).await
             {

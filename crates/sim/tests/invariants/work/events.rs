@@ -150,6 +150,7 @@ impl Topic {
             let until_due = time.saturating_sub(model.ledger.now());
             model.sleep(model.pick(&[Duration::ZERO, until_due, model.time()])).await;
             self.servers.until_open().await;
+
             let sent = model.ledger.now();
             let event = Event {
                 key,
@@ -170,6 +171,7 @@ impl Topic {
         let number = locked(&self.events).len();
         locked(&self.events).push(event.clone());
         event.expires.inspect(|at| ledger.end(&format!("the lifetime of event {number}"), *at));
+
         let expiration = event.expires.map_or("", |_| r#","expiration":"2001-01-01T00:00:00Z""#);
         let message = NewMessage {
             data: format!(r#"{{"specversion":"1.0","id":"{number}"{expiration}}}"#).into(),
@@ -179,6 +181,7 @@ impl Topic {
             expires_at: event.expires.map(|at| model.wall(at)),
             ..NewMessage::default()
         };
+
         let deadline = Deadline::after(&*model.judge, 10 * SECOND);
         let send = async move |broker: Arc<Broker>| {
             broker.publish(TOPIC, vec![message], deadline).await.map(drop)
@@ -234,6 +237,7 @@ impl App {
                 .change(&format!("the app of node {} is there: {is_there}", self.host.node));
             topic.update(self.host.node, |app| app.0 = is_there);
         };
+
         for left in (0..=model.pick(&[0, 0, 1, 2])).rev() {
             let unavailable = if model.chance(500) { model.time() } else { Duration::ZERO };
             stop.run_until_cancelled(model.sleep_before_calm(unavailable)).await;
@@ -246,6 +250,7 @@ impl App {
                 }
                 leave.cancelled().await;
             };
+
             let [events, letters] =
                 [TOPIC, DEAD_LETTERS].map(|name| self.consume(broker, name, &leave));
             futures_util::join!(stop.run_until_cancelled(stay), events, letters);
@@ -259,6 +264,7 @@ impl App {
         options.max_in_flight = self.topic.in_flight_max as u32;
         options.retry.backoff = Backoff::Constant { delay: self.topic.backoff };
         options.dead_letter_topic = (topic == TOPIC).then(|| DEAD_LETTERS.to_owned());
+
         let mut pause = 100 * MILLI;
         while !leave.is_cancelled() {
             if let Ok(subscription) = broker.subscribe(options.clone(), Arc::clone(self) as _).await
@@ -295,6 +301,7 @@ impl App {
             locked(&topic.events)[number].is_handled = true;
             return Verdict::Ack;
         }
+
         // An event also depends on the process that dispatches it.
         let _busy = ledger.start(&work, &[format!("the lifetime of event {number}")], None);
         ledger.not_before(&work, event.due.unwrap_or_default());
@@ -302,6 +309,7 @@ impl App {
         topic.expect(&end, &event, ledger.now() + event.takes);
         let key = ledger.busy_with(&format!("{} is busy", event.key));
         topic.update(self.host.node, |app| app.1 += 1);
+
         let _running = OnDrop(|| topic.update(self.host.node, |app| app.1 -= 1));
         self.host.process.sleep(event.takes).await;
         ledger.note(&format!("{work} ends"));
@@ -310,6 +318,7 @@ impl App {
             locked(&topic.events)[number].is_handled = true;
             return Verdict::Ack;
         }
+
         ledger.seen("a retry");
         locked(&topic.events)[number].failed = event.failed + 1;
         topic.expect(&end, &event, ledger.now() + topic.backoff);

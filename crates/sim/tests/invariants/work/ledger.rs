@@ -170,6 +170,7 @@ impl Ledger {
         let mut state = self.state();
         let now = self.now();
         state.starts.entry(work.to_owned()).or_default().push((now, node));
+
         let starts = &state.starts[work];
         let faults = state.faults.iter().filter(|(fault, until)| {
             fault.repeats
@@ -183,6 +184,7 @@ impl Ledger {
         } else if times > 1 {
             self.seen("a repeat after a fault");
         }
+
         let is_delayed = state
             .faults
             .iter()

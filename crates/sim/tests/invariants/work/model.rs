@@ -155,6 +155,7 @@ impl<T: Clone + Send + Sync + 'static> Servers<T> {
         let ledger = &self.model.ledger;
         let number = self.requests.fetch_add(1, Relaxed);
         ledger.note(&format!("request {number} to node {}: {what}", host.node));
+
         let answered = format!("the answer to request {number}, {what}");
         ledger.expect(&answered, ledger.now(), Vec::new());
         let (sender, answer) = oneshot::channel();

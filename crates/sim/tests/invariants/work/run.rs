@@ -38,6 +38,7 @@ fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
         random: Mutex::new(run.stream("model")),
     });
     model.ledger.note(&format!("{plan:?}"));
+
     let block = B::begin(&model);
     let node = |number| (run.node(&format!("node {number}")), Link::new(&model, number));
     let nodes: Vec<_> = (0..plan.nodes).map(node).collect();
@@ -48,6 +49,7 @@ fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
     for _ in 0..if plan.has_faults { model.below(4) } else { 0 } {
         model.spawn(model.time(), strike::<B>(Arc::clone(&model), nodes.clone(), store.clone()));
     }
+
     let come_to_rest = || {
         let limit = run.elapsed() + 100 * plan.horizon + HOUR;
         while findings.verdict().is_ok() && !model.ledger.is_at_rest() {
@@ -58,9 +60,11 @@ fn play<B: Block>(run: &Simulation, findings: &Findings) -> Result<(), String> {
         }
         findings.verdict()
     };
+
     let calm = model.calm.clone();
     model.spawn(plan.horizon, async move { calm.cancel() });
     come_to_rest()?;
+
     // Work that is wrongly started again may wait for two leases first.
     run.run_for(2 * plan.lease + SECOND);
     come_to_rest()?;
@@ -80,6 +84,7 @@ async fn restart<B: Block>(
         let process = node.start();
         let stop = CancellationToken::new();
         ledger.change(&format!("node {number} joins"));
+
         let space = Space::new(Arc::new(link.clone()), Arc::clone(&process) as _);
         let host = Host { node: number, process, space, stop: stop.clone() };
         let (sender, stopped) = oneshot::channel();
@@ -91,6 +96,7 @@ async fn restart<B: Block>(
         if left == 0 || !model.sleep_before_calm(model.time()).await {
             return;
         }
+
         if model.plan.has_faults && model.chance(600) {
             ledger.fault("a kill", Fault::end_on(number));
         } else {
@@ -104,6 +110,7 @@ async fn restart<B: Block>(
             }
         }
         node.kill();
+
         // Another process may take its place for good.
         if number > 0 && model.chance(300) {
             return;

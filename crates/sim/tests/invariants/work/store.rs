@@ -99,6 +99,7 @@ impl Link {
             ("the answer to a commit is lost", Some(Duration::ZERO)),
             ("a commit arrives late", Some(late)),
         ]);
+
         let lasts = arrives.unwrap_or_default();
         self.model.ledger.fault(what, Fault::lasting(Some(self.node), lasts));
         drop(arrives.map(|delay| self.send(transaction, delay)));

@@ -87,6 +87,7 @@ impl Block for Accounts {
                 host.process.sleep(SECOND).await;
             }
         };
+
         futures_util::join!(
             self.servers.serve(&host, Arc::clone(&broker)),
             host.stop.run_until_cancelled(projecting)
@@ -113,6 +114,7 @@ impl Block for Accounts {
                         .iter()
                         .map(|it| Envelope::parse(&it.data).unwrap().id())
                         .collect();
+
                     for ((_, version), id) in
                         locked(&self.won).iter().filter(|((stream, _), _)| *stream == name)
                     {
@@ -127,6 +129,7 @@ impl Block for Accounts {
                     ids.concat()
                 }
             };
+
             let projected =
                 async || view.get(name).await.unwrap().map(|it| it.data).unwrap_or_default();
             while projected().await != fold && !deadline.expired(model.judge.mono()) {
@@ -170,6 +173,7 @@ impl Accounts {
                     }
                 }
             };
+
             match self.servers.request(&format!("{id}at {version} of {name}"), append).await {
                 Some(Ok((at, is_repeat))) => {
                     if let Some(other) =
@@ -225,6 +229,7 @@ impl Projection {
         let name = event.text("subject")?;
         let world = view.space().world();
         world.sleep(model.between(Duration::ZERO, 50 * MILLI)).await;
+
         let marker = format!("{name}/{}", event.raw("streamversion")?);
         let [known, None] = &view.get_many(&[name.clone(), marker.clone()]).await.ok()?[..] else {
             return Some(());

@@ -184,6 +184,7 @@ fn proposal(id: &str, refusing: usize) -> Proposal {
             if at == refusing { Json::or_text(b"no") } else { Json::NULL },
         )
     };
+
     let parties = NAMES.into_iter().enumerate().map(party).collect();
     Proposal {
         id: id.to_owned(),
@@ -234,6 +235,7 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
     let run = Simulation::new(0);
     let world = run.node("others").process();
     let node = run.node("coordinator");
+
     // The number of points so far, whether the coordinator has halted, and its answer.
     let state = Arc::new(Mutex::new((0, false, Decision::Undecided)));
     let own = Arc::clone(&state);
@@ -246,6 +248,7 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
         *has_halted |= trouble == Some(Trouble::Halts);
         if *has_halted { Some(Trouble::Halts) } else { trouble }
     });
+
     let bank =
         Arc::new(Bank { world: Arc::clone(&world) as _, branches: Mutex::default(), trouble });
     let store = Arc::new(Store(Arc::clone(&bank), Memory::new(world)));
@@ -277,6 +280,7 @@ fn with_trouble(refusing: usize, troubles: [(usize, Trouble); 2]) -> Result<usiz
         last = locked(&open).filter(|_| !locked(&state).1);
         locked(&state).1 = false;
     }
+
     let (points, _, answer) = *locked(&state);
     bank.check("t", answer)?;
     if last == Some(0) { Ok(points) } else { Err("a transaction stays open".to_owned()) }
@@ -381,6 +385,7 @@ impl Block for Transfers {
             servers: Servers::new(model),
             answers: Mutex::default(),
         });
+
         // Two clients send each id.
         for number in 0..12 {
             let own = Arc::clone(&own);

@@ -24,6 +24,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
     if choice::explicit(&components).is_some() {
         return Vec::new();
     }
+
     let mut stores = components.of::<ConfigurationComponent>().values();
     let Some(used) = stores.next().filter(|store| has_flags(store) == Some(false)) else {
         return Vec::new();
@@ -40,6 +41,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
             .next(command_line("flag list", &[], Some(&app)))
             .about("component", hidden)
     };
+
     stores
         .filter(|store| has_flags(store) == Some(true))
         .map(|store| problem(&store.name))

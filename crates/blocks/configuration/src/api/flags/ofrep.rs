@@ -200,6 +200,7 @@ async fn evaluate_all(
         Ok(body) => body.into(),
         Err(failure) => return Ok(AllEvaluated(EvaluationFailure::reply(&failure))),
     };
+
     // The ETag is a hash of the response, which may change with time as well as with a flag.
     let tag = format!("\"{:016x}\"", sticky_key(&body));
     let etag = x.parts.headers.get_all(header::IF_NONE_MATCH);
@@ -260,6 +261,7 @@ fn evaluate<'a, 'k: 'a>(
             ..EvaluationFailure::new(StatusCode::BAD_REQUEST, code, error.to_string())
         }
     })?;
+
     let reason = match reason {
         Reason::Static => "STATIC",
         Reason::Default => "DEFAULT",

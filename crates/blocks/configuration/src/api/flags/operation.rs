@@ -98,6 +98,7 @@ pub(crate) fn connect(components: &Components, world: &Arc<dyn World>) {
         fallback.set_flag_source(move |flag| is_on(&flags, flag, &*clock));
         is_needed = true;
     }
+
     if is_needed || store.flags.can_be_unavailable() {
         store.flags.preload();
     }

@@ -57,6 +57,7 @@ fn each_command_takes_effect_after_any_other() {
     assert_eq!(served(&flag), 1_000);
     roll_out(&mut flag, "on", steps());
     assert!(few.contains(&served(&flag)), "{flag}");
+
     flag["enabled"] = false.into();
     assert_eq!(served(&flag), 0);
     roll_out(&mut flag, "on", steps());

@@ -42,6 +42,7 @@ pub(super) async fn deliver(
             if run.is_empty() {
                 break;
             }
+
             let sizes = run
                 .iter()
                 .map(|entry| entry_bytes(&entry.event) + transport.extra_bytes(&entry.event));

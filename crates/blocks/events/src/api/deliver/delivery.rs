@@ -123,6 +123,7 @@ impl Context {
         component
             .check_dead_letter_topic(subscription.dead_letter_topic.as_deref())
             .map_err(InvalidSubscription::DeadLetterTopic)?;
+
         let Policy { timeout, retry, breaker, .. } = component.inbound.clone();
         let policy = Policy { timeout, retry, breaker, ..Policy::default() };
         let mut state = PolicyState::new(&policy);
@@ -133,6 +134,7 @@ impl Context {
         if let Some(watch) = &watch {
             state = state.watched_by(Arc::clone(watch));
         }
+
         Ok(Self {
             reader: EventReader::new(subscription, http)?,
             target,
@@ -204,12 +206,14 @@ impl Context {
             // Nothing is to be waited for, and no policy applies.
             transport.send(self, events, &HeaderMap::new(), deadline).await
         };
+
         let verdicts = match sent {
             Ok(verdicts) if is_unsent(&verdicts) => return verdicts,
             Ok(verdicts) => verdicts,
             Err(_) if self.leaving.is_cancelled() => return vec![Verdict::Release; events.len()],
             Err(not_sent) => return vec![Verdict::retry(not_sent.0); events.len()],
         };
+
         self.activated(
             Part::Retry,
             self.policy.retry.is_some() && verdicts.iter().any(Verdict::is_failure),
@@ -252,6 +256,7 @@ impl Context {
                 })
             }
         };
+
         // A failure is never retried at once, since the group redelivers.
         let class = |verdicts: &Vec<Verdict>| {
             if verdicts.iter().any(Verdict::is_failure) {
@@ -262,6 +267,7 @@ impl Context {
                 Class::Success
             }
         };
+
         let Self { policy, state, leaving, .. } = self;
         let caller = Caller { world, policy, state, leaving };
         match caller.call(due, class, attempt).await {
@@ -291,6 +297,7 @@ impl Context {
             }
             None => None,
         };
+
         let now = self.world().wall();
         let is_live = |event: &Event| !event.is_expired(now);
         let live: Cow<'_, [Event]> = if events.iter().all(is_live) {
@@ -301,6 +308,7 @@ impl Context {
         if live.is_empty() {
             return Ok(vec![Verdict::Release; events.len()]);
         }
+
         let verdicts = transport.send(self, &live, headers, due).await?;
         if live.len() == events.len() {
             return Ok(verdicts);
@@ -328,6 +336,7 @@ impl Context {
         if self.leaving.is_cancelled() {
             return;
         }
+
         let now = self.world().mono();
         let mut last = self.failure_logged_at.lock();
         if last.is_none_or(|last| now.since(last) >= FAILURE_LOG_INTERVAL) {
@@ -360,6 +369,7 @@ impl Context {
             let links = parents.filter_map(|parent| TraceContext::parse(&parent)).collect();
             return Span { trace: Trace::root(world, rate), started, links };
         }
+
         let state = events.first().and_then(|event| event.envelope.trace_state());
         let mut trace = Trace::from_event(world, parents.next().as_deref(), state.as_deref(), rate);
         let baggage =
@@ -403,6 +413,7 @@ impl Context {
                     vec![span.trace.context],
                 );
             }
+
             let waited_ms = span.started.wall().0.saturating_sub(delivery.due_at.0);
             self.target.metrics.observe(&Observation {
                 operation: &event_types::of_envelope(envelope),
@@ -426,6 +437,7 @@ impl Context {
             }
             outcomes => metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, outcomes, took),
         }
+
         if span.trace.context.sampled {
             self.export(
                 (span.trace.context, span.trace.parent),

@@ -202,6 +202,7 @@ async fn ask_grpc(channel: &Arc<AppChannel>, deadline: Deadline, world: &dyn Wor
     if let Some(error) = call_error(&status) {
         return Discovery::Unreachable(error.to_string());
     }
+
     let reason =
         format!("ListTopicSubscriptions answered {:?}: {}", status.code(), status.message());
     match status.code() {
@@ -222,6 +223,7 @@ fn read_grpc(list: Vec<pb::TopicSubscription>) -> Discovery {
             "ListTopicSubscriptions answered {count} subscriptions, more than {SUBSCRIPTIONS_MAX}"
         ));
     }
+
     let checked = |subscription: pb::TopicSubscription| {
         if subscription.pubsub_name.is_empty() || subscription.topic.is_empty() {
             return Err(InvalidEntry::NoBrokerOrTopic);
@@ -235,6 +237,7 @@ fn from_grpc(subscription: pb::TopicSubscription) -> Subscription {
     let routes = subscription.routes.unwrap_or_default();
     let rule = |rule: pb::TopicRule| Rule { condition: rule.r#match, path: rule.path };
     let rules: Vec<Rule> = routes.rules.into_iter().map(rule).collect();
+
     // A subscription without any route gets all events, with an empty path.
     let default = Some(routes.default).filter(|path| !path.is_empty() || rules.is_empty());
     Subscription {
@@ -263,6 +266,7 @@ async fn ask_http(
         Ok(request) => request,
         Err(error) => return Discovery::Refused(error.to_string()),
     };
+
     // A probe bypasses the concurrency limit, so that a busy app is still asked.
     let exchange = async {
         let response = channel
@@ -277,6 +281,7 @@ async fn ask_http(
             })?;
         Ok((parts.status, content))
     };
+
     let (status, content) = match within(world, deadline, exchange).await {
         Ok(Ok(response)) => response,
         Ok(Err(result)) => return result,
@@ -295,6 +300,7 @@ async fn ask_http(
             }
         };
     }
+
     let reason =
         format!("GET {} answered {status}: {}", names::SUBSCRIBE_PATH, summarize(&content));
     match status {

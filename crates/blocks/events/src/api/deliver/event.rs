@@ -139,6 +139,7 @@ impl EventReader {
         for rule in &subscription.rules {
             rules.push((rule.condition.as_str(), path(&rule.path)?));
         }
+
         let default = subscription.default.as_deref().map(path).transpose()?;
         let path = if rules.is_empty() {
             AppPath::Fixed(default.ok_or(InvalidSubscription::NoRoute)?)
@@ -146,6 +147,7 @@ impl EventReader {
             let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
             AppPath::ByRules(Routes::compile(rules, default)?)
         };
+
         Ok(Self {
             expects: if subscription.is_raw() {
                 Expected::RawPayloads
@@ -187,9 +189,11 @@ impl EventReader {
         if delivery.metadata.contains_key(names::TRACEPARENT) && envelope.trace_parent().is_none() {
             add_trace(&mut envelope, &delivery.metadata);
         }
+
         if has_expired(&envelope, &delivery, now) {
             return Err(Verdict::drop("its expiration has passed"));
         }
+
         let path = match &self.path {
             AppPath::Fixed(path) => path.clone(),
             AppPath::ByRules(routes) => {
@@ -229,6 +233,7 @@ impl EventReader {
             }
             return Ok((json, envelope));
         }
+
         let (_, mut envelope) = self.wrap(delivery)?;
         let attributes = attributes.chain(content_type.map(|value| ("datacontenttype", value)));
         attributes.for_each(|(name, text)| envelope.set_text(name, text));
@@ -312,6 +317,7 @@ fn is_reserved(name: &str) -> bool {
         "user-agent",
         "pubsubname",
     ];
+
     // In gRPC the ending "-bin" announces another encoding.
     let parts = ["grpc-", "dapr-", "proxy-", "x-forwarded-"];
     RESERVED.contains(&name)
@@ -389,6 +395,7 @@ mod tests {
         let open =
             |one: &Subscription| EventReader::new(one, true).unwrap().open(delivery("{}"), Wall(0));
         assert_eq!(open(&picky).unwrap_err(), Verdict::Ack);
+
         picky.dead_letter_topic = Some("dead".to_owned());
         assert!(
             matches!(open(&picky), Err(Verdict::Drop { reason }) if reason.contains("no route"))
@@ -411,6 +418,7 @@ mod tests {
         {
             assert_eq!(reader.open(delivery(odd), Wall(0)).unwrap().id, "id-1", "{odd}");
         }
+
         let deep = format!("{{\"data\":{}{}}}", "[".repeat(5_000), "]".repeat(5_000));
         drop(reader.open(delivery(&deep), Wall(0)));
         let late = r#"{"id":"1","expiration":"2020-01-01T00:00:00Z"}"#;
@@ -452,6 +460,7 @@ mod tests {
             message.metadata = headers.map(|(name, text)| (name.into(), text.into())).collect();
             let event = reader.open(message, Wall(0)).unwrap();
             assert_eq!((&*event.id, &*event.path), ("7", "/big"), "{content_type}");
+
             if is_wrapped {
                 let sent = super::Envelope::parse(&event.json).unwrap();
                 assert_eq!((sent.id(), sent.content_type()), ("7".into(), content_type.into()));
@@ -474,6 +483,7 @@ mod tests {
             one.default = None;
         });
         assert!(nowhere.contains("leads nowhere"), "{nowhere}");
+
         let rule = refused(&|one| one.rules[0].condition = "event.type ==".to_owned());
         assert!(rule.contains("not a CEL expression"), "{rule}");
         let path = refused(&|one| one.default = Some("/a b".to_owned()));
@@ -493,10 +503,12 @@ mod tests {
             ("dapr-api-token", "x"),
             ("__key", "42"),
         ];
+
         let mut metadata: BTreeMap<String, String> =
             metadata.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         metadata.insert("long".to_owned(), "x".repeat(5_000));
         attach(&mut headers, &metadata);
+
         let mut names: Vec<_> = headers.keys().map(http::HeaderName::as_str).collect();
         names.sort_unstable();
         assert_eq!(names, ["__key", "dead-letter.reason"]);

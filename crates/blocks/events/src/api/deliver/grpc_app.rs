@@ -71,6 +71,7 @@ impl Transport for GrpcApp {
             },
             events => call.many(events).await,
         };
+
         response.or_else(|status| match call_error(&status) {
             Some(error) if is_unreachable(error) => Err(NotSent(error.to_string())),
             Some(error) => Ok(vec![without_response(error); events.len()]),
@@ -114,6 +115,7 @@ impl EventCall<'_> {
                 }
             }
         }
+
         let context = self.context;
         let message = pb::TopicEventBulkRequest {
             id: fresh_id(context.world()),
@@ -124,6 +126,7 @@ impl EventCall<'_> {
             r#type: names::BULK_EVENT_TYPE.to_owned(),
             path: events.first().map(|event| event.path.clone()).unwrap_or_default(),
         };
+
         let ids = ids(events);
         let mut verdicts = of_grpc_bulk(self.bulk(message).await?, &ids);
         for (id, verdict) in ids.iter().zip(&mut verdicts) {
@@ -152,6 +155,7 @@ impl EventCall<'_> {
                 response => return response,
             }
         }
+
         let client = AppCallbackAlphaClient::new(self.service());
         let mut client = client.max_decoding_message_size(BULK_RESPONSE_BYTES_MAX);
         #[expect(deprecated, reason = "apps on older SDKs know no other name")]
@@ -234,6 +238,7 @@ pub(crate) fn bulk_entry(event: &Event) -> Result<pb::TopicEventBulkRequestEntry
             extensions: extensions(event),
         })
     };
+
     Ok(pb::TopicEventBulkRequestEntry {
         entry_id: event.delivery.id.clone(),
         content_type: content_type.to_owned(),

@@ -77,6 +77,7 @@ impl Transport for HttpApp {
         let started = Started::now(world);
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
+
         // The path was validated when the subscription was created.
         *request.uri_mut() = first.path.parse().unwrap_or_default();
         *request.headers_mut() = headers.clone();
@@ -86,6 +87,7 @@ impl Transport for HttpApp {
         if let Some(left) = context.left(due) {
             headers.insert(TIMEOUT_MS, HeaderValue::from(whole_millis(left)));
         }
+
         let failed = |reason: String| Ok(vec![Verdict::retry(reason); events.len()]);
         let response = match self.0.send_admitted(request, due).await {
             Ok(response) => response,
@@ -99,6 +101,7 @@ impl Transport for HttpApp {
             Err(body::CollectError::TooLong { .. }) => Bytes::new(),
             Err(error @ body::CollectError::Broken(_)) => return failed(error.to_string()),
         };
+
         context.target.metrics.app_called(&Served {
             method: &Method::POST,
             path: ROUTE,
@@ -126,6 +129,7 @@ fn bulk_body(context: &Context, events: &[Event]) -> Bytes {
             metadata: event.delivery.metadata.clone(),
         }
     };
+
     let entries: Vec<BulkEntry> = events.iter().map(entry).collect();
     let id = fresh_id(context.world());
     let metadata = bulk_metadata(&context.pubsub);
@@ -183,6 +187,7 @@ pub(super) fn of_http_bulk(
     if !status.is_success() {
         return vec![of_error_status(status, body, matching); ids.len()];
     }
+
     let statuses = match serde_json::from_slice(body) {
         Ok(Value::Object(response)) => {
             field(&response, "statuses").and_then(Value::as_array).cloned()
@@ -237,6 +242,7 @@ pub(super) fn summarize(body: &[u8]) -> String {
             _ => {}
         }
     }
+
     let line = plain.split(|c: char| c.is_whitespace() || c.is_control());
     let line: Vec<&str> = line.filter(|word| !word.is_empty()).collect();
     clip(&line.join(" ")).to_owned()
@@ -322,6 +328,7 @@ mod tests {
         let verdicts = of_http_bulk(StatusCode::OK, body.as_bytes(), &ids, None);
         let words: Vec<_> = verdicts.iter().map(word).collect();
         assert_eq!(words, ["done", "given up", "again", "again", "again"]);
+
         for (status, body, expected) in [
             (200, "", "again"),
             (200, "{}", "again"),

@@ -204,6 +204,7 @@ impl Listeners {
                 }
                 return vec![Verdict::Release; batch.len()];
             }
+
             let mut answers = self.deliver_to_all(route, &streams, batch).await;
             let has_failure =
                 answers.iter().flat_map(|answer| &answer.verdicts).any(Verdict::is_failure);
@@ -220,6 +221,7 @@ impl Listeners {
                     Err(_) => answers.iter_mut().for_each(|answer| answer.is_one_missing = false),
                 }
             }
+
             return batch
                 .iter()
                 .zip(answers)
@@ -254,6 +256,7 @@ impl Listeners {
             }
             verdicts
         };
+
         let mut of_streams = Vec::new();
         for (number, listener) in streams {
             let (places, events) = self.unfinished(*number, batch);
@@ -269,6 +272,7 @@ impl Listeners {
                 });
             }
         }
+
         let (of_streams, of_route) = futures_util::join!(join_all(of_streams), of_route);
         let mut answers = vec![Answers::default(); batch.len()];
         for (place, verdict) in of_route {
@@ -299,6 +303,7 @@ impl Listeners {
             // Some listeners will get an event twice.
             done.clear();
         }
+
         let done = done.entry(id.to_owned()).or_default();
         done.by.push(number);
         if let Verdict::Drop { reason } = verdict {

@@ -117,6 +117,7 @@ impl StreamingSubscriptions {
         if open.topics.values().map(|topic| topic.listeners.count()).sum::<usize>() >= STREAMS_MAX {
             return Err(StreamRefused::TooMany);
         }
+
         let context = Context::new(target.clone(), &component, &subscription, false)
             .map_err(|error| StreamRefused::Invalid(error.to_string()))?;
         let subscription = Arc::new(subscription);
@@ -137,6 +138,7 @@ impl StreamingSubscriptions {
         if let Some(topic) = open.topics.values().find(same) {
             return Ok((Arc::clone(topic), join(topic)));
         }
+
         let topic = Arc::new(StreamTopic {
             subscription: Arc::clone(&subscription),
             listeners: Listeners::new(in_flight(&component)),
@@ -145,6 +147,7 @@ impl StreamingSubscriptions {
             stop: watch::channel(None).0,
         });
         self.ever_opened.store(true, Ordering::Release);
+
         let number = open.next;
         open.next += 1;
         open.topics.insert(number, Arc::clone(&topic));

@@ -152,6 +152,7 @@ impl Reconciler {
                 }
                 Stage::Serve => self.reconcile(&mut desired).await,
             };
+
             let routes = self.serving.iter().map(|(key, served)| (key, &served.route));
             let routes = routes.chain(self.handovers.iter().map(|(key, old)| (key, &old.route)));
             let routes = routes.map(|(key, route)| (key.clone(), Arc::clone(route)));
@@ -186,6 +187,7 @@ impl Reconciler {
         });
         let desired = &*desired;
         self.shared.streams.follow(&desired.components);
+
         let Some(channel) = self.shared.target.app.clone() else {
             self.refuse_all(desired);
             self.list(&merge(&desired.declared, &[]), "");
@@ -198,6 +200,7 @@ impl Reconciler {
         }
         self.has_to_ask |= self.has_had_broker || !desired.declared.is_empty();
         self.ask_when_ready(&channel, healthy);
+
         let Some(programmatic) = &self.app.programmatic else {
             self.list(
                 &merge(&desired.declared, &[]),
@@ -207,6 +210,7 @@ impl Reconciler {
         };
         let wanted = merge(&desired.declared, programmatic);
         self.end_unwanted(&wanted, desired);
+
         let timer = || self.shared.target.world.sleep(UNHEALTHY_MAX);
         self.app.unhealthy = (!healthy).then(|| self.app.unhealthy.take().unwrap_or_else(timer));
         let held_back = desired.paused || desired.is_on_hold || !healthy;
@@ -214,6 +218,7 @@ impl Reconciler {
             let gives_way = self.app.returning.is_some();
             if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
         }
+
         let mut served = wanted.clone();
         if *self.shared.target.standby.borrow() {
             // See the module `standby`.
@@ -223,15 +228,18 @@ impl Reconciler {
             });
             self.end_external();
         }
+
         let mut failed = false;
         if !held_back {
             let to_retry = self.serve(&served, desired, &channel).await;
             self.note_subscribed(desired, &to_retry);
             failed = !to_retry.is_empty();
         }
+
         let waits = !held_back && !self.handovers.is_empty();
         let pause = if failed { Some(RETRY_PAUSE) } else { waits.then_some(HANDOVER_PAUSE) };
         self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
+
         let reason = match waits {
             true => "the subscription that it replaces is finishing its deliveries",
             false if served.len() < wanted.len() => {
@@ -327,6 +335,7 @@ impl Reconciler {
         } else if !self.has_to_ask {
             return;
         }
+
         self.app.closing.get_or_insert_with(|| {
             let world = Arc::clone(&self.shared.target.world);
             let channel = Arc::clone(channel);
@@ -336,6 +345,7 @@ impl Reconciler {
         if !recovered {
             return;
         }
+
         let channel = Arc::clone(channel);
         let world = Arc::clone(&self.shared.target.world);
         if self.shared.target.ask_for_subscriptions {
@@ -430,6 +440,7 @@ impl Reconciler {
                 );
                 continue;
             }
+
             let component = desired.components.of::<PubsubComponent>().get(&*key.0);
             let same = self.serving.get(&key).is_some_and(|served| {
                 *served.subscription == **subscription
@@ -442,6 +453,7 @@ impl Reconciler {
                 opening.push((key, subscription, component));
             }
         }
+
         let limit = slow_start::limit(&self.shared.target.world, opening.len());
         let mut opened = Vec::with_capacity(opening.len());
         for part in opening.chunks(OPENING_MAX) {
@@ -451,6 +463,7 @@ impl Reconciler {
             let part = join_all(part);
             opened.extend(part.await);
         }
+
         let mut failed = Vec::new();
         for (key, opened) in opened {
             match opened {
@@ -506,6 +519,7 @@ impl Reconciler {
                 Box::new(move || streams.listeners(&key).is_some())
             };
             context.absence = Some(Absence { noticed, has_stream });
+
             let leaving = context.leaving.clone();
             let options = target.options(&subscription, &component);
             let route: Arc<dyn Consumer> = if channel.target().protocol.is_grpc() {
@@ -520,12 +534,14 @@ impl Reconciler {
                 route: Some(Arc::clone(&route)),
                 listeners: None,
             });
+
             // The wait would count against a policy's timeout.
             if let Some(limit) = limit
                 && component.inbound.timeout.is_none()
             {
                 consumer = Arc::new(SlowStart { limit, leaving: leaving.clone(), consumer });
             }
+
             let deadline = Deadline::after(&*world, OPEN_WAIT);
             let opened =
                 within(&*world, deadline, component.broker.subscribe(options, consumer)).await;
@@ -591,6 +607,7 @@ impl Reconciler {
         for served in std::mem::take(&mut self.serving).into_values() {
             self.leave(served, grace);
         }
+
         // Subscriptions that began to leave earlier may have a longer grace period than is allowed now.
         let world = Arc::clone(&self.shared.target.world);
         let deadline = Deadline::after(&*world, grace.saturating_add(SETTLING_MAX));
@@ -663,6 +680,7 @@ fn check(
     if let Some(reason) = subscription.refused_pattern() {
         return Err(Problem::new("TOPIC_PATTERN", Kind::Invalid, reason));
     }
+
     let app_id = &target.app_id;
     if !component.can_subscribe(app_id, topic) {
         let message = format!(
@@ -673,6 +691,7 @@ fn check(
         return Err(problem
             .advise("see subscriptionScopes, allowedTopics and protectedTopics of the component"));
     }
+
     let http = !channel.target().protocol.is_grpc();
     let context = Context::new(target, &component, subscription, http);
     let context = context

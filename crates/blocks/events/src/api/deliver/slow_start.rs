@@ -87,6 +87,7 @@ mod tests {
                     world.spawn("test", Box::pin(async move { drop(slow.deliver(vec![]).await) })),
                 );
             }
+
             for expected in [32, 64] {
                 world.sleep(STEP * 3 / 4).await;
                 assert_eq!(app.0.load(Ordering::Relaxed), expected);

@@ -60,6 +60,7 @@ pub(super) async fn begin_stream(
         let pubsub = Arc::clone(&component.name);
         return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
     }
+
     let subscription = Subscription {
         metadata: opening.metadata,
         dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
@@ -68,6 +69,7 @@ pub(super) async fn begin_stream(
     if let Some(reason) = subscription.refused_pattern() {
         return Err(StreamRefused::Invalid(reason));
     }
+
     let spawn = |guard, topic| {
         let serving = serve_once_released(guard, topic, target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
@@ -107,6 +109,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         route: None,
         listeners: Some(Arc::clone(listeners)),
     });
+
     loop {
         if routes.borrow_and_update().contains_key(&key) {
             match share_route(&guard, &topic, &*target.world).await {
@@ -114,6 +117,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 ControlFlow::Break(()) => break,
             }
         }
+
         let component = Arc::clone(&components.borrow_and_update());
         let mut standby = Standby::at(&component.broker, &target.standby);
         if standby.holds() {
@@ -124,6 +128,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
                 _ = until_ended(&guard, &topic, None) => break,
             }
         }
+
         let options = target.options(&topic.subscription, &component);
         let subscribed = tokio::select! {
             biased;
@@ -136,6 +141,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             Ok(()) = components.changed() => continue,
             subscribed = component.broker.subscribe(options, Arc::clone(&consumer)) => subscribed,
         };
+
         let handle = match subscribed {
             Ok(handle) => handle,
             Err(error) if topic.outlasts(&error) => {
@@ -238,6 +244,7 @@ async fn until_ended(
             }
         }
     };
+
     tokio::select! {
         // The sender is in `topic`.
         stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),

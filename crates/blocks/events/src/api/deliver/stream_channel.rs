@@ -164,6 +164,7 @@ impl StreamChannel {
             if state.stage != Stage::Open {
                 return None;
             }
+
             let awaited = AwaitedVerdict {
                 delivery_id: event.delivery.id.clone(),
                 json: event.json.clone(),
@@ -287,6 +288,7 @@ impl Transport for Arc<StreamChannel> {
             let pause = suspect.pause().min(due.remaining(context.world().mono()) / 2);
             self.leaving.run_until_cancelled(context.world().sleep(pause)).await;
         }
+
         let Some(verdict) = self.verdict_on(event, message, suspect.is_some()).await else {
             return Ok(vec![Verdict::Release]);
         };

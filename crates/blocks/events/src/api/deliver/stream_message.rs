@@ -39,6 +39,7 @@ pub(super) fn encode(event: &Event, pubsub: &str) -> Result<Bytes, EnvelopeError
     put(DATA, &envelope.payload()?, &mut out);
     put(PUBSUB_NAME, pubsub.as_bytes(), &mut out);
     put(PATH, path.as_bytes(), &mut out);
+
     let mut extensions = Vec::with_capacity(EXTENSIONS_BYTES);
     for (name, json) in envelope.extensions() {
         if let Some(text) = string_in(json) {

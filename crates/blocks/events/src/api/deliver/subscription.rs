@@ -167,6 +167,7 @@ impl Subscription {
             }
             _ => in_flight(component),
         };
+
         SubscribeOptions {
             max_in_flight,
             batch: self.bulk,

@@ -273,6 +273,7 @@ impl Subscriptions {
         if host.app.is_some() {
             return Vec::new();
         }
+
         components
             .subscriptions
             .iter()

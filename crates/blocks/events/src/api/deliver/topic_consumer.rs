@@ -58,6 +58,7 @@ impl TopicConsumer {
         {
             return route.deliver(batch).await;
         }
+
         let route = self.route.clone().or_else(|| self.streams.route(&self.key));
         let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
         match (route, listeners) {

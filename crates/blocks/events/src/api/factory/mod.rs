@@ -77,6 +77,7 @@ impl Factory for PubsubFactory {
             let why = "only topics in the durable embedded store have a claim check";
             return Err(settings.unusable(CLAIM_CHECK_STORE, why).into());
         }
+
         let group = settings.text("consumerID").unwrap_or(assembly.app_id);
         let mut streams = BTreeSet::new();
         let (in_flight, broker) = if backend == Backend::External {
@@ -89,6 +90,7 @@ impl Factory for PubsubFactory {
             streams.extend(retention::topics(settings, "streams"));
             (in_flight, retention::embedded_broker(assembly, spec, group)?.into())
         };
+
         let pubsub = PubsubComponent {
             app: assembly.storage_name(),
             name: name.into(),
@@ -135,6 +137,7 @@ fn note_sharing(assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<(), Fail
         );
         assembly.warnings.push((outrigger_server::placement::Placement::NEEDED, warning));
     }
+
     match spec.settings.switch(STORE_PROTECTIONS)? {
         Some(stores) => assembly.built.insert(name.to_owned(), Arc::new(StoresProtections(stores))),
         None if is_shared
@@ -163,6 +166,7 @@ fn external_broker(
         let name = format!("{}/{}", assembly.app_id, spec.name);
         broker = broker.with_store_in(space, assembly.own_namespace(), &name);
     }
+
     let running = assembly.runtime.running().and_then(|components| {
         Some(components.of::<PubsubComponent>().get(spec.name)?.broker.clone())
     });

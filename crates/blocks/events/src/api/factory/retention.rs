@@ -52,6 +52,7 @@ pub(super) fn embedded_broker(
         dead_letters: dead_letter_retention(settings)?,
         claim_check: spec.connect_if_named()?,
     };
+
     if assembly.previous.is_some() && was_open {
         assembly.on_use.push(Box::new(|| change.apply()));
     } else {
@@ -77,6 +78,7 @@ pub(super) fn keep_copies(
         dead_letters: dead_letter_retention(settings)?,
         claim_check: None,
     };
+
     if assembly.previous.is_some() {
         assembly.on_use.push(Box::new(|| change.apply()));
     } else {
@@ -98,6 +100,7 @@ fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
     let messages = messages.and_then(|count| u64::try_from(count).ok());
     let bytes = settings.text("keepHandledSize").map(spellings::size).transpose();
     let bytes = bytes.map_err(|_| settings.malformed("keepHandledSize", "a size such as 1Gi"))?;
+
     // With only a count or size limit, messages are kept whatever their age.
     let is_bounded = messages.is_some() || bytes.is_some();
     let forever = if is_bounded { Duration::MAX } else { Duration::ZERO };

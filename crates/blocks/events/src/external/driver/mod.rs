@@ -107,6 +107,7 @@ impl Driver {
         } = start;
         let mut machine = Machine::new(Arc::clone(&world));
         machine.consumers.join(Arc::clone(&subscriber));
+
         let source = ReaderSource {
             topic: subscriber.options.topic.as_str().into(),
             salt: world.random(),
@@ -120,6 +121,7 @@ impl Driver {
             reader: None,
             dead_lettering: FuturesUnordered::new(),
         };
+
         let mut driver = Self {
             source,
             machine,
@@ -152,6 +154,7 @@ impl Driver {
             while let Ok(command) = self.inbox.try_recv() {
                 self.handle_command(command);
             }
+
             let now = self.world.mono();
             self.source.messages.wake(now);
             self.start_deliveries(now);
@@ -162,6 +165,7 @@ impl Driver {
             self.read_or_leave(now);
             self.start_heartbeat(now);
             self.set_timer(now);
+
             let owns_lanes =
                 self.source.reader.as_ref().is_some_and(|reader| reader.limits_lanes());
             let may_go_stale = owns_lanes && self.source.messages.held().count > 0;
@@ -267,11 +271,13 @@ impl Driver {
             {
                 self.leave_for_now();
             }
+
             if self.must_rejoin && self.connecting.is_none() && self.connect_at <= now {
                 self.connecting = Some(self.connect());
             }
             return;
         }
+
         self.idle_since = None;
         if self.reading.is_some() || self.connecting.is_some() {
             return;
@@ -282,10 +288,12 @@ impl Driver {
             }
             return;
         };
+
         let Volume { count: messages, bytes } = self.source.messages.held();
         if messages >= HELD_MESSAGES_MAX || bytes >= HELD_BYTES_MAX {
             return;
         }
+
         // Prefetch 1.5 times the in-flight limit: enough to keep the consumer busy, without starving other members.
         let in_flight_limit = self.source.subscriber.in_flight_limit();
         let ahead = if self.source.broker.is_ordered() {
@@ -296,6 +304,7 @@ impl Driver {
         } else {
             self.machine.messages_in_flight() + self.source.messages.available()
         };
+
         let room = (in_flight_limit + in_flight_limit / 2).saturating_sub(ahead).min(READ_MAX);
         let room = if reader.limits_lanes() { READ_MAX } else { room };
         if room > 0 {
@@ -427,6 +436,7 @@ impl Driver {
                 reader.give_up(receipt, cause);
             }
         }
+
         let (ids, mut receipts): (_, Vec<_>) = self.source.messages.take_done().into_iter().unzip();
         let late = self.source.messages.take_late();
         if reader.takes_earlier_receipts() {
@@ -435,6 +445,7 @@ impl Driver {
         if receipts.is_empty() {
             return;
         }
+
         let reader = Arc::clone(reader);
         let world = Arc::clone(&self.world);
         self.settling =
@@ -452,6 +463,7 @@ impl Driver {
             return;
         }
         self.heartbeat_at = reader.lease().map(|lease| now.plus(lease));
+
         let receipts = self.source.messages.receipts(reader.takes_earlier_receipts());
         if !receipts.is_empty() || (self.idle_since.is_some() && !reader.may_leave()) {
             let reader = Arc::clone(reader);

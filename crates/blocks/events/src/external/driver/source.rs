@@ -143,6 +143,7 @@ impl Source for ReaderSource {
         let provenance =
             Provenance { cause, reason, topic: &self.topic, group, id: &item.id, attempts };
         self.messages.give_up(&item, cause, reason);
+
         let Some(dead_letters) = subscriber.options.dead_letter_topic.clone() else {
             if self.broker.takes_back(cause) {
                 let topic = &*self.topic;
@@ -154,6 +155,7 @@ impl Source for ReaderSource {
             return;
         };
         provenance.note(&mut dead_letter.metadata, now);
+
         let broker = Arc::clone(&self.broker);
         let world = Arc::clone(&self.world);
         let copies = self.copies.clone();
@@ -177,6 +179,7 @@ impl Source for ReaderSource {
                     return (item, Ok(()));
                 }
             }
+
             if let (Ok(()), Some(copies)) = (&result, copies) {
                 copies.keep(&dead_letters, dead_letter).await;
             }

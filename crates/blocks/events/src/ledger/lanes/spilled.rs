@@ -72,6 +72,7 @@ impl Lanes {
             }
             is_wanted
         };
+
         for key in self.stalled.clone() {
             self.change(&key, |lane| {
                 // Messages that are being read stay in the log, so none may be spilled behind them.

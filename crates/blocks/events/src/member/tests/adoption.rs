@@ -43,6 +43,7 @@ async fn only_the_messages_of_a_lost_dispatcher_are_repeated() {
             let log = Log::new(&machine);
             let options = || SubscribeOptions { batch, ..options() };
             let _one = a.subscribe(options(), slow("a", &Log::new(&machine), 9_999)).await.unwrap();
+
             // The handlers of one end while there is no dispatcher, those of the other long after.
             let _two = b.subscribe(options(), slow("b", &log, 2)).await.unwrap();
             let _three = c.subscribe(options(), slow("c", &log, 60)).await.unwrap();
@@ -54,10 +55,12 @@ async fn only_the_messages_of_a_lost_dispatcher_are_repeated() {
                 _ => a.close(SECOND).await,
             }
             drop(a);
+
             let before = (log.count("b"), log.count("c"));
             machine.world.sleep(15 * SECOND).await;
             assert!(log.count("b") > before.0 + 4, "{fault}: the group goes on");
             assert_eq!(log.count("c"), before.1, "{fault}: its in-flight limit holds");
+
             machine.world.sleep(1_000 * SECOND).await;
             let counts = (times(&log.0.borrow()).len(), texts(&log).len());
             assert_eq!((counts, lag(&b).await), ((100, 100), 0), "{fault} {keys} {batch:?}");
@@ -73,6 +76,7 @@ async fn a_retry_outlives_two_dispatchers_and_its_verdict_counts() {
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     let two = b.subscribe(options(), acks("b", &log)).await.unwrap();
     [&one, &two].iter().for_each(|idle| idle.pause());
+
     let world = Arc::clone(&machine.world);
     let fails = move |_: &_| world.sleep(60 * SECOND).map(|()| Verdict::retry("no")).boxed();
     let _three = c.subscribe(options(), reader("c", &log, fails)).await.unwrap();
@@ -84,6 +88,7 @@ async fn a_retry_outlives_two_dispatchers_and_its_verdict_counts() {
         drop(broker);
         machine.world.sleep(10 * SECOND).await;
     }
+
     machine.world.sleep(600 * SECOND).await;
     assert_eq!((log.count("c"), texts(&log).len()), (2, 2));
     assert_eq!(c.topic_stats("dead").await.unwrap().unwrap().published, 1);
@@ -112,6 +117,7 @@ async fn thousands_of_pulled_messages_stay_leased() {
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
     publish(&machine, &b, 5_010, 0).await;
+
     let world = Arc::clone(&machine.world);
     let puller =
         Puller::new(AnyBroker::Embedded(Arc::clone(&b)), options(), Arc::clone(&world) as _);
@@ -149,6 +155,7 @@ async fn no_verdict_from_before_a_replay_is_adopted() {
     let log = Log::new(&machine);
     let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
     one.pause();
+
     let _two = b.subscribe(options(), slow("b", &log, 1)).await.unwrap();
     publish(&machine, &b, 1, 0).await;
     log.until(|seen| seen.len() == 1).await;
@@ -174,6 +181,7 @@ async fn a_member_that_does_not_return_is_awaited_for_seconds_unless_it_is_gone(
         c.close(SECOND).await;
         ["a", "c"].iter().take(1 + usize::from(is_gone)).for_each(|name| machine.kill(name));
         drop(a);
+
         let since = machine.world.mono();
         machine.world.sleep(SECOND / 100).await;
         publish(&machine, &b, 1, 0).await;
@@ -198,6 +206,7 @@ async fn a_member_that_returns_to_its_dispatcher_keeps_its_deliveries() {
         } else {
             machine.isolate("a")
         }
+
         machine.world.sleep(10 * SECOND).await;
         machine.isolate("");
         machine.world.sleep(60 * SECOND).await;

@@ -21,6 +21,7 @@ async fn messages_that_fail_slowly_starve_no_later_ones() {
         });
         let mut asked = options("t", "g");
         (asked.retry.max_retries, asked.max_in_flight) = (None, max_in_flight);
+
         let _handle = subscribe(&broker, asked, &recorder).await;
         publish(&setup, &broker, &vec!["bad".to_owned(); failing]).await;
         publish(&setup, &broker, &vec!["good".to_owned(); 20]).await;

@@ -13,6 +13,7 @@ async fn an_id_differs_between_topics_and_not_between_readers() {
     for topic in ["a", "b"] {
         broker.publish(topic, vec![NewMessage::default()], due).await.unwrap();
     }
+
     let mut ids = Vec::new();
     for topic in ["a", "a", "b"] {
         let puller = Puller::new(broker.clone(), options(topic, "g"), setup.world.clone());

@@ -16,6 +16,7 @@ async fn after_a_pause_the_reader_has_time_to_notice_a_loss() {
     let asked = crate::SubscribeOptions { max_in_flight: 1, ..options("t", "g") };
     let _handle = subscribe(&broker, asked, &recorder).await;
     publish(&setup, &broker, &vec!["slow".to_owned(); 5]).await;
+
     let acked_after = async |time| {
         setup.pass(seconds(time)).await;
         recorder.acked.lock().len()

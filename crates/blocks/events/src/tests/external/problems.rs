@@ -18,10 +18,12 @@ async fn a_failing_and_a_hanging_message_are_problems_until_they_are_handled() {
             if fails { Verdict::retry("status 500") } else { Verdict::Ack }
         }
     });
+
     let mut asked = options("t", "g");
     (asked.retry.max_retries, asked.max_in_flight) = (None, 10);
     let _handle = subscribe(&broker, asked, &recorder).await;
     publish(&setup, &broker, &["bad", "slow", "slow"].map(str::to_owned)).await;
+
     let after = async |millis| {
         setup.pass(Duration::from_millis(millis)).await;
         let found = crate::api::external_problems::of_broker(
@@ -51,6 +53,7 @@ async fn a_subscription_that_cannot_read_is_a_problem_until_it_can() {
     let broker = external(&log);
     let recorder = Recorder::slow(&setup, |_| async { Verdict::Ack });
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+
     for (is_up, seconds, kinds) in
         [(false, 20, ""), (false, 20, "subscription-failing"), (true, 41, "")]
     {
@@ -73,6 +76,7 @@ async fn a_reader_that_waits_out_failures_is_a_problem_while_they_last() {
     let broker = external(&log);
     let recorder = Recorder::slow(&setup, |_| async { Verdict::Ack });
     let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+
     for (seconds, causes) in [(35, ""), (5, "no schema"), (41, "")] {
         log.stall.lock().fail(setup.world.wall(), "no schema".to_owned());
         setup.pass(Duration::from_secs(seconds)).await;

@@ -22,6 +22,7 @@ async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is
             "app/b",
         ))
     };
+
     let first = runtime(Some("prod"), "g");
     let asked =
         SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };
@@ -38,6 +39,7 @@ async fn a_dead_letter_is_redriven_only_by_its_namespace_and_for_a_group_that_is
         setup.pass(Duration::from_secs(10)).await;
         (done.moved, done.stayed, log.texts("t").len())
     };
+
     for namespace in [None, Some("staging")] {
         for action in [&redrive, &DeadLetterAction::Discard] {
             assert_eq!(settle(runtime(namespace, "g"), action).await, (0, 0, 1));
@@ -63,6 +65,7 @@ async fn a_dead_letter_of_a_compacted_topic_stays() {
     let due = Deadline::after(&**setup.space().world(), LONG);
     broker.publish("compacted", vec![NewMessage::default()], due).await.unwrap();
     setup.pass(Duration::from_secs(3)).await;
+
     let all = Filter::default();
     let pause = Duration::ZERO;
     let redrive = DeadLetterAction::Redrive { delay: pause, pause, data: None };
@@ -95,6 +98,7 @@ async fn a_redrive_fills_a_bounded_topic_once_and_leaves_a_refused_letter_listed
         *log.room.lock() = 2;
         setup.pass(Duration::from_secs(5)).await;
     }
+
     let mut redriven = log.texts("t").split_off(8);
     redriven.sort();
     assert_eq!(redriven, numbers(7));
@@ -112,6 +116,7 @@ async fn a_dead_letter_that_the_broker_never_takes_is_set_aside_and_frees_its_pa
     let broker = AnyBroker::External(plain.with_store(durable, "app/b"));
     publish(&setup, &broker, &["too large".to_owned(), "next".to_owned()]).await;
     *log.bytes_max.lock() = 0;
+
     let recorder = Recorder::new(&setup, |seen| match seen.text == "next" {
         true => Verdict::Ack,
         false => Verdict::drop("unwanted"),
@@ -142,6 +147,7 @@ async fn a_dead_letter_that_has_waited_in_the_store_is_shortened_to_fit() {
     publish(&setup, &broker, &numbers(2)).await;
     *log.bytes_max.lock() = 30;
     *log.room.lock() = 0;
+
     let recorder = Recorder::new(&setup, |_| Verdict::drop("unwanted"));
     let asked =
         SubscribeOptions { dead_letter_topic: Some("dead".to_owned()), ..options("t", "g") };

@@ -61,6 +61,7 @@ impl Issuance {
             let distance = expiry.since(now).max(now.since(expiry));
             pause = pause.min((distance / PARTS_OF_DISTANCE).max(RETRY_MAX));
         }
+
         Self {
             counted_orders,
             paused_until_ms: now.plus(pause).0,
@@ -157,6 +158,7 @@ mod tests {
                 START,
             )
         };
+
         let wait = |row: &Issuance, account| row.waits_until(account, START).unwrap().since(START);
         assert_eq!(wait(&asked(DAY * 2), FIRST.account), DAY * 2);
         assert_eq!(wait(&asked(Duration::MAX), FIRST.account), DAY * 7);

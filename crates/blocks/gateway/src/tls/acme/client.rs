@@ -58,6 +58,7 @@ impl HttpClient for Client {
                 let length = http_body::Body::size_hint(request.body()).lower();
                 request.headers_mut().insert(header::CONTENT_LENGTH, length.into());
             }
+
             let response =
                 outbound.send(&base, Some(&tls), request, Timeouts::idle(IDLE_DEFAULT)).await?;
             last_response.store(Arc::new(LastResponse {

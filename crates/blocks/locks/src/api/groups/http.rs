@@ -221,11 +221,13 @@ async fn status(
             Some(seen) => groups.observe(&group, seen, until).await,
         }
     };
+
     let mut status = run(&store, "group_status", Box::pin(reading)).await?;
     if let Some(key) = key.get() {
         let slot = status.slot_of(key).cloned();
         status.slots = slot.into_iter().collect();
     }
+
     let slots = status.slots.into_iter();
     let slots = slots.map(|status| GroupSlot {
         member: status.member,

@@ -141,6 +141,7 @@ impl LockedCommand {
                 // A permanent error, or no election: no retry.
                 Err(error) => return Err(error.failure),
             }
+
             if until.is_some_and(|until| world.mono() >= until) {
                 return Err(self.lock_name.lock_unavailable());
             }
@@ -178,6 +179,7 @@ impl LockedCommand {
                 .help("use a component of type lock.outrigger");
             return Err(LockError { failure, is_transient: false });
         };
+
         // The TTL starts at the grant, so counting from the response would overestimate it by the response's latency.
         // An immediate renewal gives a safe start time.
         let lock = Lock { token, sent_at: world.mono() };
@@ -207,6 +209,7 @@ impl LockedCommand {
                 return Err(failure);
             }
         };
+
         let end_reason = tokio::select! {
             ending = process.wait() => HoldEnd::Ended(ending),
             why = self.keep_renewed(client, &**world, &mut kept) => HoldEnd::Lost(why),
@@ -245,6 +248,7 @@ impl LockedCommand {
             if !rest.is_zero() {
                 self.watch(client, world, lock.token, rest).await;
             }
+
             loop {
                 match self.renew(client, world, *lock).await {
                     Ok(Some(renewed)) => {

@@ -152,6 +152,7 @@ pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
                 wait_in_seconds: Some(wait.as_secs_f64()),
                 ..lock_name.body(owner)
             };
+
             // The wait for the lock may exceed --timeout.
             let time = target.port.timeout.max(wait.min(WAIT_MAX) + held::RESPONSE_TIMEOUT);
             let client = target.client(&context)?.within(time);
@@ -160,6 +161,7 @@ pub(super) async fn run(args: LockArgs, context: Context) -> Outcome {
             if !taken.success {
                 return Err(lock_name.lock_unavailable());
             }
+
             let token = Value::from(taken.fencing_token).to_string();
             match output.format() {
                 OutputFormat::Table | OutputFormat::Name => output::line(&token),

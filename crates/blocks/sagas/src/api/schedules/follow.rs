@@ -89,6 +89,7 @@ impl Follower<'_> {
                 until_done(world, "schedule", || self.decide(started)).await;
             started = None;
             ready.cancel();
+
             let awaited = match step {
                 None => continue,
                 Some(Step::Start(time)) => {
@@ -116,6 +117,7 @@ impl Follower<'_> {
                     awaited
                 }
             };
+
             let sleeping = match due {
                 Some(due) => sleep_until_due(world, due.since(world.wall()), SLEEP_MAX),
                 None => world.sleep(SLEEP_MAX),
@@ -146,6 +148,7 @@ impl Follower<'_> {
             if let Some(time) = started {
                 ledger.confirm(time);
             }
+
             let step = if let Some(launch) = ledger.starting {
                 Some(Step::Start(Wall(launch.time_ms)))
             } else {
@@ -155,6 +158,7 @@ impl Follower<'_> {
             if ledger != stored || is_missing {
                 tx.put(&LEDGERS, ledger_key, &ledger, None);
             }
+
             let due = Due { at_ms: next.map_or(u64::MAX, |next| next.0) };
             if stored_due != Some(due) {
                 tx.put(&SCHEDULES, due_key, &due, None);
@@ -164,6 +168,7 @@ impl Follower<'_> {
             let decision = Decision { step, due: next.filter(|next| *next > now) };
             Ok::<_, TransactError<StoreFault>>((decision, skipped))
         };
+
         let committed = self.space.transact(Deadline::after(world, COMMIT_WITHIN), body).await;
         let ((decision, skipped), _) = committed.map_err(TransactError::into_error)?;
         // A pause may be long, so ever fewer of the times in a row are logged.
@@ -206,6 +211,7 @@ impl Follower<'_> {
             Some(time_ms) => self.runs(time_ms).await?,
             None => false,
         };
+
         // Since `decide` may fall back on the backfill, its next time is checked whichever start is first in line.
         for _ in 0..LOOKUPS_MAX {
             let is_started = match ledger.controls.backfill_time() {
@@ -237,6 +243,7 @@ impl Follower<'_> {
                 listed.since(host.world.wall()).cause(why.to_owned()).next("outrigger saga check"),
             )
         };
+
         let scope = Json::from(json!({ "time": shown_time(time) }));
         let input = self.input.map_or(Ok(Json::NULL), |input| input.value(&scope));
         let input = input.map_err(|why| problem(&why.to_string()))?;
@@ -251,6 +258,7 @@ impl Follower<'_> {
         let Some((engine, _)) = self.identity.instance(self.workflows, time).await? else {
             return Ok(());
         };
+
         let id = self.identity.instance_id(time);
         let ended = if engine.name() == self.workflows.name() {
             engine.terminate(&id, Some(REPLACED.to_owned()), true).await
@@ -262,6 +270,7 @@ impl Follower<'_> {
                 Err(Refusal::Workflow(error)) => Err(error),
             }
         };
+
         match ended {
             Err(WorkflowError::NotFound(_)) => Ok(()),
             ended => ended,

@@ -231,6 +231,7 @@ async fn find(host: &Host, app_id: &Parameter, name: &str) -> Result<DeclaredSch
     if let Some(at) = schedules.iter().position(|schedule| schedule.name == name) {
         return Ok(schedules.swap_remove(at));
     }
+
     // The schedules of a workflow with that name come first.
     schedules.sort_by_key(|schedule| schedule.workflow != name);
     let names =
@@ -290,6 +291,7 @@ impl DeclaredSchedule {
             last_instance =
                 Some(self.scheduled(time, found.as_ref().map(|(_, instance)| instance)));
         }
+
         let mut backfill_instances = Vec::new();
         for time in ledger.backfilling_ms.iter().copied().map(Wall) {
             let workflows = api::find(host, None)?;
@@ -298,6 +300,7 @@ impl DeclaredSchedule {
                 backfill_instances.push(self.scheduled(time, Some(&instance)));
             }
         }
+
         let mut next_times = Vec::new();
         if let Ok(schedule) = Schedule::parse(&self.text)
             && ledger.controls.paused().is_none()
@@ -305,6 +308,7 @@ impl DeclaredSchedule {
         {
             next_times.extend(times_from(&schedule, first).take(NEXT_TIMES).map(shown_time));
         }
+
         let overlap = match self.policy.overlap {
             Overlap::Allow => "allow",
             Overlap::Skip => "skip",
@@ -407,6 +411,7 @@ async fn backfill(
     if !(1..=CONCURRENCY_MAX).contains(&concurrency) {
         return Err(malformed(&format!("concurrency is a number from 1 to {CONCURRENCY_MAX}")));
     }
+
     let range = body.range(&*x.host.world, &schedule.text)?;
     let (_, due) = schedule.read().await.map_err(store_fault)?;
     let known_time = due.unwrap_or_else(|| x.host.world.wall());

@@ -29,6 +29,7 @@ pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
             if rows.is_empty() {
                 return Ok(None);
             }
+
             // A rename may not be recorded yet.
             let components = host.components.load_full();
             let wanted = duties.wanted(&host);
@@ -41,6 +42,7 @@ pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
                     rows.retain(|row| row.key != key);
                 }
             }
+
             let end = |due: Due| Wall(due.at_ms).plus(ORPHANED_AFTER);
             let over = rows.extract_if(.., |row| end(row.value) <= world.wall());
             let deletes: Vec<_> = over.map(|row| Write::Delete { key: row.stored_key }).collect();
@@ -49,6 +51,7 @@ pub(in crate::api) async fn sweep(host: Arc<Host>, space: Space) {
             }
             Ok::<_, StoreFault>(rows.iter().map(|row| end(row.value)).min())
         };
+
         let next = until_done(world, "schedules", pass).await;
         let pause = next.map(|next| next.since(world.wall()).min(SLEEP_MAX));
         tokio::select! {

@@ -49,6 +49,7 @@ pub(super) async fn set(
             return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42201, why.to_string()));
         }
     }
+
     let level = match asked.level.unwrap_or_default().parse::<Compatibility>() {
         Ok(level) => level,
         Err(why) => return Ok(refuse(StatusCode::UNPROCESSABLE_ENTITY, 42203, why.to_string())),

@@ -84,6 +84,7 @@ impl<'a> Types<'a> {
         if let Some(name) = defined_name(schema, namespace) {
             return self.named(name, depth);
         }
+
         let is_named =
             schema["type"].as_str().is_some_and(|name| self.find(name, namespace).is_some());
         let mut inner = |schema| self.flatten(schema, namespace, depth + 1);
@@ -124,6 +125,7 @@ impl<'a> Types<'a> {
         if !is_first_use {
             return Ok(name.into());
         }
+
         let mut definition = definition.clone();
         definition.remove("namespace");
         let fields =
@@ -134,6 +136,7 @@ impl<'a> Types<'a> {
             }
             remove_defaults(field);
         }
+
         for alias in
             definition.get_mut("aliases").and_then(Value::as_array_mut).into_iter().flatten()
         {

@@ -13,12 +13,14 @@ pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, Invali
             json_of(text).map_err(|cause| cause.within(format_args!("the reference {name}")))?,
         ))
     });
+
     let others = others.collect::<Result<Vec<_>, InvalidSchema>>()?;
     let mut names = Names::default();
     names.declare(&own, "")?;
     for (_, other) in &others {
         names.declare(other, "")?;
     }
+
     names.full_only.iter().try_for_each(|name| names.find(name, "").map(drop))?;
     for (name, other) in &others {
         // The name of a reference need not be that of its type.
@@ -26,6 +28,7 @@ pub(super) fn schema(text: &str, referenced: &Referenced) -> Result<Avro, Invali
             names.indexes.entry((*name).clone()).or_insert(index);
         }
     }
+
     let mut named: Vec<Named> = Vec::new();
     for (name, definition) in &names.definitions {
         let one = names.named(name, definition).map_err(|cause| cause.within(name))?;
@@ -61,6 +64,7 @@ impl<'a> Names<'a> {
         {
             self.full_only.push(full_name(name, namespace));
         }
+
         let Some(kind) = schema.get("type") else { return Ok(()) };
         match kind.as_str() {
             Some("array") => self.declare(&schema["items"], namespace),
@@ -92,6 +96,7 @@ impl<'a> Names<'a> {
             },
             other => return Err(InvalidSchema::NoType(other.to_string())),
         };
+
         Ok(match name.as_str() {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
@@ -159,6 +164,7 @@ impl<'a> Names<'a> {
                 Shape::Record(fields)
             }
         };
+
         let aliases = texts(schema, "aliases")?;
         let aliases = aliases.into_iter().map(|alias| full_name(alias, namespace)).collect();
         Ok(Named { name: name.to_owned(), aliases, shape })

@@ -43,6 +43,7 @@ impl Resolution<'_> {
         if self.steps > STEPS_MAX {
             return Err(Incompatibility::TooComplex);
         }
+
         let readers = self.readers;
         let writers = self.writers;
         let depth = depth + 1;
@@ -100,6 +101,7 @@ impl Resolution<'_> {
         if let Some(known) = self.verdicts.get(&pair) {
             return known.clone();
         }
+
         let before = self.assumed.len();
         self.assumed.push(pair);
         self.verdicts.insert(pair, Ok(()));

@@ -127,6 +127,7 @@ impl<'a> Validation<'a> {
             _ if self.is_simple(kind, value) => return Ok(()),
             _ => {}
         }
+
         let wanted = match kind {
             Type::String { is_uuid: true } => "uuid".to_owned(),
             _ => kind.describe(named),
@@ -141,6 +142,7 @@ impl<'a> Validation<'a> {
         if let Some(known) = self.tried.get(&key) {
             return known.clone();
         }
+
         let mut verdict: Option<Result<(), Refusal>> = None;
         for branch in branches.iter().filter(|branch| fits(branch, value, named)) {
             match (self.kind(branch, value), &verdict) {
@@ -152,6 +154,7 @@ impl<'a> Validation<'a> {
                 (refused, _) => verdict = Some(refused),
             }
         }
+
         let verdict = verdict.unwrap_or_else(|| Err(Refusal::new(InvalidValue::NoBranch)));
         self.tried.insert(key, verdict.clone());
         verdict
@@ -219,6 +222,7 @@ fn fits_decimal(Decimal { precision, scale }: Decimal, amount: &Value) -> bool {
         Value::Number(number) => number.to_string(),
         _ => return false,
     };
+
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
     let are_digits =

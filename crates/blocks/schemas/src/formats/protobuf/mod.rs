@@ -43,6 +43,7 @@ impl Protobuf {
         if files.values().any(|text| is_deep(text)) {
             return Err(InvalidSchema::TooDeep(DEPTH_MAX));
         }
+
         let mut compiler = Compiler::with_file_resolver(Files(files));
         // The debug form has the line and column.
         compiler.open_file(OWN).map_err(|error| {
@@ -53,6 +54,7 @@ impl Protobuf {
                 None => InvalidSchema::Library(text),
             }
         })?;
+
         let mut pool = compiler.descriptor_pool();
         if pool.get_message_by_name("google.protobuf.Any").is_some() {
             // An `Any` may hold a well-known type without its import. A file that is there already, or conflicts, is left out.
@@ -60,6 +62,7 @@ impl Protobuf {
                 drop(pool.add_file_descriptor_proto(file.file_descriptor_proto().clone()));
             }
         }
+
         if let Some(map) = pool.all_messages().find(is_malformed_map) {
             return Err(InvalidSchema::MalformedMap(map.full_name().to_owned()));
         }
@@ -99,6 +102,7 @@ impl Protobuf {
         if was != is {
             return Err(Incompatibility::Package { written: was.to_owned(), read: is.to_owned() });
         }
+
         let here: HashMap<_, _> =
             self.messages().into_iter().map(|new| (within_file(&new), new)).collect();
         let mut open = Vec::new();
@@ -107,6 +111,7 @@ impl Protobuf {
             let new = here.get(&name).ok_or(Incompatibility::MissingMessage(name))?;
             open.push((new.clone(), old));
         }
+
         let mut seen = BTreeSet::new();
         while let Some((new, old)) = open.pop() {
             if !seen.insert((new.full_name().to_owned(), old.full_name().to_owned())) {
@@ -166,6 +171,7 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Incom
             return Err(changed(&field, FieldChange::Required));
         }
     }
+
     // For each new oneof: the last of its fields that existed, and the oneof that this was in.
     let mut origins = HashMap::new();
     for was in old.fields() {
@@ -181,12 +187,14 @@ fn compare(new: &MessageDescriptor, old: &MessageDescriptor) -> Result<(), Incom
         if kind(was.kind()) != kind(is.kind()) {
             return Err(changed(&was, FieldChange::Type));
         }
+
         let is_number = !matches!(was.kind(), Kind::String | Kind::Bytes | Kind::Message(_));
         if was.is_list() != is.is_list() && is_number || was.is_map() != is.is_map() {
             return Err(changed(&was, FieldChange::Repetition));
         }
         let Some(oneof) = real_oneof(&is) else { continue };
         let origin = real_oneof(&was);
+
         // Old data may hold both fields, of which a reader would keep one.
         if let Some((other, its_origin)) =
             origins.insert(oneof.name().to_owned(), (is.clone(), origin.clone()))

@@ -23,6 +23,7 @@ pub(super) fn file(file: &FileDescriptor) -> String {
         let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
         out.line(&format!("import {public}{};", quoted(name.as_bytes())));
     }
+
     out.options(&file.options());
     file.messages().for_each(|message| out.message(&message));
     file.enums().for_each(|one| out.enumeration(&one));
@@ -87,6 +88,7 @@ impl Printer {
                     }
                     children.next();
                 }
+
                 let print = |out: &mut Self| fields.iter().for_each(|one| out.field(message, one));
                 // The compiler gives an `optional` field a oneof of its own, which the source does not have.
                 let declared_oneof = oneof(&fields[0]).and(first.containing_oneof());
@@ -98,6 +100,7 @@ impl Printer {
                     None => print(out),
                 }
             }
+
             children.for_each(|child| out.message(&child));
             message.child_enums().for_each(|one| out.enumeration(&one));
             message.child_extensions().for_each(|extension| out.extension(&extension));
@@ -121,6 +124,7 @@ impl Printer {
             }
             _ => self.labelled(proto),
         };
+
         let mut all = options(&field.options());
         if field.json_name() != json_name(field.name()) {
             all.push(format!("json_name = {}", quoted(field.json_name().as_bytes())));

@@ -106,6 +106,7 @@ fn pass_cache_by(assembly: &mut Assembly<'_>, meant: &Component) -> Result<(), F
     if behind == DEFAULT_NAME || stores.values().any(|store| store.is_for_actors) {
         return Ok(());
     }
+
     if let Some(default) = stores.get(DEFAULT_NAME) {
         let why =
             format!("it has actorStateStore, but actors use {DEFAULT_NAME} rather than a cache");
@@ -116,6 +117,7 @@ fn pass_cache_by(assembly: &mut Assembly<'_>, meant: &Component) -> Result<(), F
         }
         return assembly.warn_or_refuse(meant, &why, help);
     }
+
     if let Some(facts) = stores.get(&behind) {
         let facts = StoreFacts { is_for_actors: true, ..StoreFacts::clone(facts) };
         assembly.built.insert(behind, Arc::new(facts));

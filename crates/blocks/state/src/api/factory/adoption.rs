@@ -29,6 +29,7 @@ pub(super) fn read(assembly: &Assembly<'_>, spec: &Spec<'_>) -> Result<Option<Ad
         other.entry(TOPIC).is_some()
             && [PUBSUB, TOPIC].iter().any(|entry| other.literal(entry) != own.literal(entry))
     };
+
     let mut others = assembly.declared.iter().filter(|other| other.head.name != spec.name);
     match others
         .find(|other| Adopts::answers_to(other, &adopts.name) && has_other_destination(other))
@@ -64,6 +65,7 @@ pub(super) async fn verify_cache(
     let Some(cache) = assembly.built.of::<CachedComponent>().get(&component.head.name) else {
         return Ok(());
     };
+
     let world = &**assembly.runtime.world();
     let due = Deadline::after(world, SEARCH_TIMEOUT);
     if component.entry(Adopts::SETTING).is_some()

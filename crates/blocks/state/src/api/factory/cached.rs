@@ -56,6 +56,7 @@ impl Factory for CacheFactory {
             let why = "a cache would hide the writes, the siblings and the context of other sites, and a replicated store answers from its own site anyway";
             return Err(settings.unusable("store", why).into());
         }
+
         // It goes on with the pending writes of the former name, so that reads see them and no flush replaces a newer write.
         let queue =
             adoption::read(assembly, spec)?.map_or_else(|| name.to_owned(), |adopts| adopts.name);
@@ -70,9 +71,11 @@ impl Factory for CacheFactory {
             .collect();
         let choice = QueueChoice::new(&cache, &behind.store, siblings);
         warn_of_cache(assembly, name, store, writes_back);
+
         let mut component = CachedComponent::new(assembly.runtime.space(Backend::Engine)?, cache);
         component.choice = Some(choice);
         assembly.built.insert(name.to_owned(), Arc::new(component));
+
         let of_store = assembly
             .built
             .registered

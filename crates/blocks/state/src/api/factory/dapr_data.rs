@@ -47,6 +47,7 @@ pub(super) async fn report_hidden_data(
     if is_reloaded {
         return Ok(());
     }
+
     if let Some(file) = sqlite_file
         && has_keys(assembly, store, "").await == Some(false)
     {
@@ -56,6 +57,7 @@ pub(super) async fn report_hidden_data(
         );
         return assembly.warn_or_refuse(component, &why, help);
     }
+
     if store.location().is_some()
         && actor_store::is_chosen(assembly.declared, name)
         && prefix != REMINDERS
@@ -68,6 +70,7 @@ pub(super) async fn report_hidden_data(
             "let the app register its reminders again, and then delete those keys".to_owned();
         assembly.warn_or_refuse(component, &why, help)?;
     }
+
     let (AnyStore::External(_), KeyPrefix::Literal(written)) = (store, &built.prefix) else {
         return Ok(());
     };

@@ -52,6 +52,7 @@ pub(super) async fn guard(
         own: name.clone(),
         components: assembly.names_in_files.iter().map(|name| (*name).to_owned()).collect(),
     });
+
     if state.encryption.primary.is_none() && state.encryption.secondary.is_none() {
         if allows_unencrypted {
             return Ok(());
@@ -60,6 +61,7 @@ pub(super) async fn guard(
         if before.is_some_and(|before| before.encryption.primary.is_some()) {
             return Err(keys_missing(component));
         }
+
         // A store that is down does not stop the start. Each write asks it again, until it responds.
         let looked =
             mark.before_write(Deadline::after(&**assembly.runtime.world(), MARK_TIMEOUT)).await;
@@ -97,6 +99,7 @@ pub(super) fn unfinished_switch(component: &Component, settings: &Settings<'_>) 
     if !has_only_secondary || settings.switch(ALLOW_UNENCRYPTED) == Ok(Some(true)) {
         return None;
     }
+
     let name = &component.head.name;
     Some(Issue {
         severity: Severity::Warning,

@@ -133,11 +133,13 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             type_name: component.type_name.clone(),
             settings: xxh3_64(settings.whole().as_bytes()),
         };
+
         let prefix = key_prefix(assembly, name, settings, backend)?;
         let start = prefix.start(assembly.app_id, assembly.namespace, name);
         if backend == Backend::External && !facts.is_spread {
             keep_actors_apart(assembly, spec, &prefix)?;
         }
+
         let mut state = StateComponent {
             name: name.into(),
             store: T::open(assembly, spec, start, &encryption)?,
@@ -147,6 +149,7 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             ttl_default_seconds: default_ttl_seconds(settings)?,
             outbound: assembly.policy(name, ComponentBlock::Statestore, Direction::Outbound)?,
         };
+
         // A store that is left out by `ignoreErrors` must not fail the start later, when the actors get their store.
         let needs = [
             ("actorStateStore", Feature::Actors, facts.is_for_actors),
@@ -157,6 +160,7 @@ impl<T: StoreType> Factory for StoreFactory<T> {
                 return Err(settings.unusable(setting, &lacking.to_string()).into());
             }
         }
+
         let adopts = adoption::read(assembly, spec)?;
         state.outbox = outbox::start(assembly, spec, &state, adopts.as_ref())?;
         if let Some(adopts) = adopts {
@@ -218,6 +222,7 @@ fn listed_capabilities(state: &StateComponent, durability: Durability) -> Vec<St
     if state.store.can_list() {
         names.push("QUERY_API");
     }
+
     if state.encryption.primary.is_some() {
         names.push("ENCRYPTED");
     }

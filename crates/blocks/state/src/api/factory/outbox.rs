@@ -52,6 +52,7 @@ pub(super) fn start(
         }
     };
     check_capabilities(assembly, spec, &state.store)?;
+
     let mut outbox =
         Outbox { pubsub: pubsub.to_owned(), topic: topic.to_owned(), relay: None, publisher: None };
     let Some(found) = assembly.built.of::<PubsubComponent>().get(pubsub) else {
@@ -60,6 +61,7 @@ pub(super) fn start(
         ));
         return Ok(Some(outbox));
     };
+
     let broker = found.broker.clone();
     let is_in_memory = assembly
         .built
@@ -71,6 +73,7 @@ pub(super) fn start(
             .unusable(Adopts::SETTING, "a broker in memory would lose the events")
             .into());
     }
+
     // New events queue up behind adopted ones, under the former name, which keeps their order.
     let relayed = match (&state.store, &broker, adopts) {
         (AnyStore::Embedded(store), AnyBroker::Embedded(to), None) if to.is_in(store.space()) => {
@@ -84,10 +87,12 @@ pub(super) fn start(
         }
         (AnyStore::External(_), ..) => None,
     };
+
     if let Some(queue) = relayed {
         let cipher = cipher(assembly, spec, state)?;
         outbox.relay = Some(relay(assembly, spec, queue, (broker.clone(), topic), cipher)?);
     }
+
     if let AnyStore::External(store) = &state.store {
         let queue = adopts.filter(|adopts| !adopts.is_embedded).map_or(name, |adopts| &adopts.name);
         outbox.publisher = Some(OutboxPublisher::start_when_released(
@@ -157,6 +162,7 @@ fn cipher(
             .unusable(ENCRYPT, "the store has no primaryEncryptionKey")
             .into());
     }
+
     if encrypts.is_none() && has_key && spec.backend == Backend::Engine {
         assembly.notices.push(format!(
             "the events of {} wait unencrypted in its outbox: set {ENCRYPT} to true once all runtimes of the app know that entry",

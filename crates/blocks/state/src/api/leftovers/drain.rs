@@ -70,6 +70,7 @@ pub(crate) fn record_destinations(space: &Space, host: &Host, components: &Compo
             expires_at: None,
         })
     };
+
     let writes = Vec::from_iter(outboxes(space, host, components).into_iter().filter_map(write));
     if !writes.is_empty() {
         let space = space.clone();
@@ -98,6 +99,7 @@ pub(crate) async fn drain(
         if own.iter().any(|(_, own_name, own_place)| own_name == name && *own_place == place) {
             continue;
         }
+
         if place == EMBEDDED {
             if let Some(relay) = relay(host, components, name, broker, &destination.topic) {
                 attempt(&*host.world, || relay.has_messages_from(EVER)).await;

@@ -53,6 +53,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
             || search.host.is_some()
                 && publishers(components).any(|(_, publisher)| publisher.place() == *place)
     });
+
     // This is what is known without a search.
     let mut found = BTreeMap::new();
     for (address, row) in &registered {
@@ -62,6 +63,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
         let work = if needs_former_component { Work::Unseen } else { Work::Unreachable };
         found.insert(address.clone(), work);
     }
+
     let searches = Vec::from_iter(
         stores.values().map(|store| within(world, deadline, unpublished(&**store, search))),
     );
@@ -77,6 +79,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
             found.insert((name, place.clone()), work);
         }
     }
+
     if search.host.is_some() {
         for address in registered.keys() {
             // The app has to run to drain the events that were found, or to repeat a search that has failed.
@@ -86,6 +89,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
             }
         }
     }
+
     let backlog = |(address, work): (Address, _)| {
         let topic = registered.get(&address).map_or("their topic", |row| &row.topic);
         let (name, place) = address;
@@ -133,6 +137,7 @@ async fn unpublished(
         if search.is_served(&external_outbox(&name, &place_of(store))) {
             continue;
         }
+
         let namesakes = Vec::from_iter(
             publishers(components)
                 .map(|(_, publisher)| publisher)

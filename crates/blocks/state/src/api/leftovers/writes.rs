@@ -26,6 +26,7 @@ pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
         let name = &owner.1;
         let mut writes = first_to_flush(&*snapshot, &owner, SAMPLE_SIZE).await?;
         writes.retain(|write| !search.is_served(&queue_of_write(name, write)));
+
         let Some(oldest) = writes.iter().min_by_key(|write| write.at_ms) else { continue };
         let store = if oldest.store.is_empty() { "their store" } else { &oldest.store };
         let mut open = search.open.iter();
@@ -37,6 +38,7 @@ pub(super) async fn find(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault>
             let heir = format!("a cache of {store}; they then replace what was saved without it");
             Adopts { name: name.clone(), is_embedded: false }.advice(&heir)
         };
+
         // A cache of another store is a flusher too, but refuses these writes.
         let is_attended = !has_cache && flushers(search.space, &owner).member_count().await > 0;
         let work = if is_attended { Work::Attended } else { Work::Due(Wall(oldest.at_ms)) };

@@ -89,6 +89,7 @@ impl StateStore<'_> {
         if of_system.is_none() {
             return fault;
         }
+
         fault.worded(format!(
             "the transaction contains {count} operations, which is more than what the state store supports: {max}"
         ))

@@ -38,6 +38,7 @@ impl OutboxPublisher {
             keys.truncate(OPERATIONS_MAX.saturating_sub(changes.len() + 1).max(1));
             (self.take_turn(&keys).await, keys)
         };
+
         let (_turn, keys) =
             within(world, deadline, turn).await.map_err(|_| failed(&StoreFault::Contended))?;
         let first_read = within(
@@ -45,6 +46,7 @@ impl OutboxPublisher {
             deadline.earliest(Deadline::after(world, READ_WITHIN)),
             shared.read_pointers(&keys),
         );
+
         // A wrong guess is only a conflict. And it is the transaction that has the app's retry policy, and reports an outage.
         let mut pointers = match first_read.await {
             Ok(Ok(pointers)) => pointers,
@@ -70,6 +72,7 @@ impl OutboxPublisher {
             } else {
                 pointers.clone()
             };
+
             if read
                 .iter()
                 .any(|pointer| pointer.records.iter().any(|key| key == own_changes[0].key()))
@@ -78,6 +81,7 @@ impl OutboxPublisher {
                 pending.committed();
                 return Ok(());
             }
+
             let had_no_effect = fault.http().is_client_error()
                 && fault.effect() != Some(outrigger_server::errors::Effect::Unknown);
             if had_no_effect {
@@ -116,6 +120,7 @@ impl OutboxPublisher {
                 "too many events of its outbox wait for the broker".to_owned(),
             )));
         }
+
         let mut record = shared.new_record(events.to_vec(), sibling_key);
         let mut changes = Vec::with_capacity(pointers.len() + 1);
         for mut pointer in pointers.iter().cloned() {

@@ -46,6 +46,7 @@ impl Line {
             .filter(|(_, item)| item.is_none())
             .map(|(key, _)| key)
             .collect();
+
         let mut held_up = BTreeSet::new();
         let is_ready = |key: &String, record: &mut Record| {
             let lanes = lanes(shared, record);

@@ -99,6 +99,7 @@ impl Shared {
         while self.list(None, 1).await.is_err() {
             self.world.sleep(HEARTBEAT).await;
         }
+
         let mut missed = BTreeMap::<Member, u32>::new();
         let mut departures = None;
         let id = self.id();
@@ -115,6 +116,7 @@ impl Shared {
                     None => all.members.push(Member { id, heartbeats: 0 }),
                 }
             };
+
             let changed = self.change_members(beat).await;
             let was_failing = std::mem::replace(&mut is_failing, changed.is_err());
             match changed {
@@ -159,6 +161,7 @@ impl Shared {
             let (mut all, etag) = self.members().await.map_err(GetError::before_write)?;
             let key = self.members_key();
             change(&mut all);
+
             let write = match (all.members.is_empty(), etag) {
                 (true, None) => return Ok(all),
                 (true, etag) => Change::Delete(Delete { etag, ..Delete::new(key) }),
@@ -168,12 +171,14 @@ impl Shared {
                     Change::Set(Set { etag, content_type, ..set.first_write() })
                 }
             };
+
             let mut applied = self.apply(vec![write.clone()]).await;
             if matches!(applied, Err(ApplyError::Store(StoreFault::Full(_)))) {
                 // Only publishing makes room. Redis takes a transaction that begins by deleting, and checks its etags first.
                 let delete = Change::Delete(Delete::new(self.members_key()));
                 applied = self.apply(vec![delete, write]).await;
             }
+
             match applied {
                 Ok(()) => return Ok(all),
                 Err(ApplyError::EtagMismatch { .. }) => {}

@@ -172,6 +172,7 @@ impl OutboxPublisher {
             closing: CancellationToken::new(),
             closed: CancellationToken::new(),
         });
+
         let task = task::run(Arc::clone(&shared), broker, topic, own_store);
         drop(shared.world.spawn("outbox publisher", Box::pin(task)));
         Self(shared)
@@ -197,6 +198,7 @@ impl OutboxPublisher {
             if has_one {
                 return Ok(true);
             }
+
             if after.is_none() {
                 // A lost shard may have some.
                 return if self.0.lost_shards.borrow().is_empty() {

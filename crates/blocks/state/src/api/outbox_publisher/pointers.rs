@@ -67,6 +67,7 @@ impl Shared {
         if !store.provides().has(Capability::Etags) || !store.provides().has(Capability::OneSite) {
             return Vec::new();
         }
+
         let mut keys = Vec::from_iter(
             (!store.can_list()).then(|| self.index_key(self.world.random() % INDEXES)),
         );
@@ -89,6 +90,7 @@ impl Shared {
         if self.store.guarded().is_none() {
             return !self.store.can_list();
         }
+
         let delete = |count: u8| {
             let unused = (0..count)
                 .map(|tag| Change::Delete(Delete::new(format!("{}probe{{{tag}}}", self.prefix))));
@@ -127,6 +129,7 @@ impl Shared {
                 .decrypt(item)
                 .ok()
                 .and_then(|item| serde_json::from_slice(&item.data).ok());
+
             // A tail that is encrypted with a retired key is long out of use. Replacing an index would lose its records.
             if stored.is_none() && self.is_index(&key) {
                 return Err(GetError::Store(StoreFault::Damaged(format!(
@@ -159,6 +162,7 @@ impl Shared {
         let Ok(pointers) = self.read_pointers(&Vec::from_iter(gone.keys().cloned())).await else {
             return gone;
         };
+
         let mut removals = Vec::new();
         for (mut pointer, records) in pointers.into_iter().zip(gone.values()) {
             let is_needed = pointer.records.extract_if(.., |key| records.contains(key)).count() > 0;
@@ -169,6 +173,7 @@ impl Shared {
                         && self.apply(changes).await.is_ok())
             });
         }
+
         let mut results = join_all(removals).await.into_iter();
         gone.retain(|_, _| results.next() != Some(true));
         gone
@@ -183,6 +188,7 @@ impl Shared {
         if self.store.can_list() {
             return self.list_reachable(after, limit).await;
         }
+
         // A page is a part of one index, and `after` has the number of that and the last key.
         let (number, last) = after.and_then(|after| after.split_once(' ')).unwrap_or(("0", ""));
         let number: u64 = number.parse().unwrap_or(INDEXES);
@@ -190,6 +196,7 @@ impl Shared {
         let mut keys = Vec::from_iter(index.records.into_iter().filter(|key| **key > *last));
         keys.sort();
         keys.truncate(limit);
+
         let next = match keys.last() {
             Some(last) if keys.len() == limit => Some(format!("{number} {last}")),
             _ => (number + 1 < INDEXES).then(|| format!("{} ", number + 1)),
@@ -203,6 +210,7 @@ impl Shared {
                 None => drop(gone.insert(key)),
             }
         }
+
         if !gone.is_empty() {
             self.unpoint(BTreeMap::from([(index.key, gone)])).await;
         }

@@ -127,6 +127,7 @@ pub(in crate::api) async fn oldest_records(
                 oldest.insert(component, (time, entry.key));
             }
         }
+
         after = page.next;
         if after.is_none() || seen >= SEARCHED_MAX {
             return Ok((oldest, after.is_none()));

@@ -124,6 +124,7 @@ impl Shared {
             }
             Ok::<_, TransactError<StoreFault>>(())
         };
+
         let write = || space.transact(Deadline::after(&*self.world, TIMEOUT), attend);
         while drains.changed().await.is_ok() {
             // That publisher writes its row after it has left the members.
@@ -150,6 +151,7 @@ impl Shared {
             }
             Ok::<_, TransactError<StoreFault>>(())
         };
+
         let deadline = Deadline::after(&*self.world, CLOSED_WITHIN);
         // If this fails, the outbox counts as that of a crashed publisher.
         drop(within(&*self.world, deadline, space.transact(deadline, delete)).await);

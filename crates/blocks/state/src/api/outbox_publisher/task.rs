@@ -100,6 +100,7 @@ pub(super) async fn run(
     {
         return;
     }
+
     let remainder = tokio::select! {
         biased;
         never = shared.watch_shards() => match never {},
@@ -107,6 +108,7 @@ pub(super) async fn run(
         never = shared.register_drains(&topic) => match never {},
         remainder = publish_until_closed(&shared, broker, &topic) => remainder,
     };
+
     let was_last = shared.leave().await;
     match remainder {
         Remainder::Nothing if was_last => shared.unregister().await,
@@ -161,12 +163,14 @@ impl Task<'_> {
             if wait.is_zero() && !is_behind && !closing.is_cancelled() {
                 drop(self.scan().await?);
             }
+
             if self.is_drained()
                 && let Some(time) = self.led_scan_at.take()
             {
                 self.shared.drained_until.send_replace(time);
             }
             self.clean_pointers(world.mono()).await;
+
             let batch = self.dequeue();
             let had_batch = !batch.is_empty();
             if had_batch || !self.line.is_empty() {
@@ -175,6 +179,7 @@ impl Task<'_> {
                     continue;
                 }
             }
+
             let poll = (!self.line.is_empty()).then(|| self.polls.fail());
             let cleaning = self.published.front().map(|(due, ..)| due.since(world.mono()));
             tokio::select! {
@@ -271,6 +276,7 @@ impl Task<'_> {
                 if backlog.leads { shared.registry.get().map(Space::now) } else { None };
             if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
         };
+
         // A shard may be back.
         self.store(Vec::new()).await?;
         let mut after = String::new();
@@ -284,10 +290,12 @@ impl Task<'_> {
                 self.inherited = inherited;
                 self.line.rewind();
             }
+
             self.may_find_more = keys.len() >= SORTED_MAX;
             if let Some(last) = keys.last() {
                 after.clone_from(last);
             }
+
             self.unread = keys.into();
             loop {
                 let has_keys = !self.unread.is_empty();
@@ -303,6 +311,7 @@ impl Task<'_> {
                     break;
                 }
             }
+
             if !self.may_find_more {
                 shared.backlog().left.has_worked_since(started);
                 break Ok(());
@@ -321,10 +330,12 @@ impl Task<'_> {
                 "the store could not be searched for events of transactions"
             );
         }
+
         self.is_scan_failing = outcome.is_err();
         if shared.backlog().has_overflowed {
             shared.scan_within(Duration::ZERO);
         }
+
         let is_idle = outcome.is_ok() && shared.backlog().scan_at.is_none();
         shared.scan_within(if outcome.is_ok() { SCAN_INTERVAL } else { RESCAN_AFTER });
         self.idle_scan_at = if is_idle { shared.backlog().scan_at } else { None };
@@ -414,6 +425,7 @@ impl Task<'_> {
                     let item = self.shared.encryption.decrypt(item.clone()).ok()?;
                     Record::read(key.clone(), &item.data)
                 };
+
                 // It is left to the component with that topic. If none takes it, the topic was changed.
                 if !has_scope
                     && world.wall().since(started) < SCAN_INTERVAL
@@ -423,6 +435,7 @@ impl Task<'_> {
                 }
                 let is_own = owner == id && !self.shared.backlog().known.contains(&key);
                 let is_orphan = members.is_led_by(id) && !members.has(owner);
+
                 // A record from the future was written before a wrong clock was corrected.
                 let is_recent = world.wall().distance(time) < GRACE;
                 if is_own && time <= newest || is_orphan && !is_recent {
@@ -450,15 +463,18 @@ impl Task<'_> {
                         self.shared.scan_within(RESCAN_AFTER);
                     }
                 }
+
                 if found.len() > SORTED_MAX {
                     found.pop_last();
                 }
             }
+
             next = page.next;
             if next.is_none() {
                 break;
             }
         }
+
         // A publisher may have joined while a large store was listed.
         let members = self.shared.known_members().await?;
         let count = found.len();
@@ -499,6 +515,7 @@ impl Task<'_> {
             let subscribed = self.broker.until_subscribed();
             self.shared.closing.run_until_cancelled(subscribed).await.ok_or(GaveUp)?;
         }
+
         let mut backoff = BACKOFF;
         loop {
             self.until_member().await?;
@@ -509,6 +526,7 @@ impl Task<'_> {
                 }
                 !is_blocked
             });
+
             let events: Vec<_> = batch.iter().flat_map(|record| record.events.clone()).collect();
             let mut results =
                 self.broker.relay(&self.topic, &events, StoredIn::OtherSystem).await.into_iter();
@@ -525,6 +543,7 @@ impl Task<'_> {
                 if record.events.len() < count || count == 0 {
                     changes.push(record.change());
                 }
+
                 let Some(error) = error else {
                     record
                         .links
@@ -537,11 +556,13 @@ impl Task<'_> {
                     failure = Some(error);
                     return true;
                 }
+
                 self.leave(&record.key, "were refused", &error);
                 self.postpone(record);
                 false
             });
             self.store(changes).await?;
+
             let Some(failure) = failure else {
                 self.shared.backlog().failing.has_worked_since(self.shared.world.wall());
                 return Ok(());
@@ -587,6 +608,7 @@ impl Task<'_> {
         let shared = self.shared;
         let mut backoff = BACKOFF;
         self.unstored.extend(changes.into_iter().map(|change| (change.key().to_owned(), change)));
+
         let apply = |change: Change| async move {
             let key = change.key().to_owned();
             let mut changes = vec![change];

@@ -106,6 +106,7 @@ impl ExternalBroker for Link {
             if messages.iter().any(|one| one.data == *refused.lock()) {
                 return Err(PublishError::External("it is too large".to_owned()));
             }
+
             let failing = *self.systems.failing.lock();
             if messages.iter().any(|one| one.data.starts_with(failing.as_bytes())) {
                 return Err(PublishError::Status { code: 2, why: "it has failed".to_owned() });
@@ -201,6 +202,7 @@ impl Systems {
                 .extend(events.iter().map(|it| String::from_utf8_lossy(&it.data).into_owned()));
             if is_answered { Ok(()) } else { Err(fault(http::StatusCode::GATEWAY_TIMEOUT)) }
         };
+
         let state = [Change::Set(crate::Set::new("k", "1"))];
         let result = publisher.commit(&state, events, due, apply).await;
         assert_eq!(result.is_ok(), is_answered);
@@ -227,6 +229,7 @@ async fn a_slow_broker_gets_each_event_once_while_instances_come_and_go() {
         }
         instances.remove(round % 2).close().await;
     }
+
     let mut published = systems.after(700).await;
     published.sort();
     assert_eq!(published, expected);
@@ -258,6 +261,7 @@ async fn an_instance_that_comes_back_repeats_no_event_that_another_has_taken_ove
     systems.after(2).await;
     systems.commit(&first, ("k", "0"), true).await;
     assert_eq!(systems.after(30).await, ["0"]);
+
     systems.commit(&first, ("k", "1"), true).await;
     link.is_dead.store(false, Ordering::Relaxed);
     systems.after(2).await;
@@ -287,6 +291,7 @@ async fn an_unanswered_transaction_is_found_and_a_refused_event_delays_only_its_
     systems.after(60).await;
     systems.commit(&publisher, ("", "unanswered"), false).await;
     assert_eq!(systems.after(6).await, ["unanswered"]);
+
     *systems.refused.lock() = "bad";
     for event in [("k", "bad"), ("k", "behind"), ("j", "other")] {
         systems.commit(&publisher, event, true).await;
@@ -307,6 +312,7 @@ async fn an_event_that_fails_without_a_reason_delays_only_its_key_also_when_a_sc
         let (publisher, _) = systems.start(true);
         systems.after(60).await;
         *systems.failing.lock() = "bad";
+
         // The bad event ends a full batch of the scan.
         let mut texts = Vec::from_iter((0..99).map(|number| number.to_string()));
         for text in &texts {
@@ -318,6 +324,7 @@ async fn an_event_that_fails_without_a_reason_delays_only_its_key_also_when_a_sc
         texts.push("other".to_owned());
         assert_eq!(systems.after(60).await, texts, "{key:?}, {is_answered}");
         assert!(publisher.trouble().unwrap().1.contains("it has failed"));
+
         *systems.failing.lock() = "nothing";
         texts.push("bad".to_owned());
         assert_eq!(systems.after(31).await, texts);
@@ -377,6 +384,7 @@ async fn records_without_a_scope_go_where_their_tag_and_envelope_point() {
         let set = record.change();
         systems.store.apply(vec![set], due).await.unwrap();
     }
+
     let _other = systems.start_as(("staging", "s"), "", true);
     assert_eq!(systems.after(20).await, [""; 0]);
     for (count, (namespace, name)) in [("staging", "s2"), ("prod", "s")].into_iter().enumerate() {
@@ -427,6 +435,7 @@ async fn encrypted_events_wait_for_a_publisher_that_has_their_key() {
         *systems.encryption.lock() = encryption;
         systems.start(true).0
     };
+
     // One of two events is refused, so the record is written again.
     let first = start(key("a"), None);
     *systems.refused.lock() = "late";
@@ -469,6 +478,7 @@ async fn instances_publish_a_key_in_commit_order_and_leave_nothing_behind() {
         systems.is_pluggable.store(is_pluggable, Ordering::Relaxed);
         let instances = [(); 3].map(|()| systems.start(!is_pluggable));
         systems.after(5).await;
+
         let commits = instances.iter().enumerate().map(async |(instance, (publisher, _))| {
             for number in 0..20 {
                 systems
@@ -481,6 +491,7 @@ async fn instances_publish_a_key_in_commit_order_and_leave_nothing_behind() {
         instances[0].1.is_dead.store(true, Ordering::Relaxed);
         systems.commit(&instances[1].0, ("j", "other"), true).await;
         assert!(systems.after(4).await.contains(&"other".to_owned()));
+
         let mut published = systems.after(120).await;
         published.retain(|text| text != "other");
         assert_eq!(published, systems.committed.lock()[..60]);
@@ -561,6 +572,7 @@ async fn events_that_another_publisher_has_taken_over_no_longer_count() {
     for publisher in [&failing, &heir, &last] {
         publisher.register_in(space);
     }
+
     // By then, the periodic writes of the row are ten minutes apart.
     systems.after(1_300).await;
     *systems.refused.lock() = "paid";

@@ -105,6 +105,7 @@ impl BatchRequest {
         if let Some((name, _)) = Query(x.raw_query()).pairs().find(|(_, value)| value.is_empty()) {
             return Err(invalid(format!("{name:.100} is empty")));
         }
+
         let mut body: BatchBody = match content.trim_ascii() {
             [] => BatchBody::default(),
             content => parse_object(content, "a request for a batch")?,
@@ -165,6 +166,7 @@ fn add_action(
     plan.from = value(&query.from, "from", "the number of a step")?;
     plan.is_alone = switch(&query.alone, "alone")?;
     plan.is_after_restore = switch(&query.after_restore, "afterRestore")?;
+
     let options = [
         ("event", !plan.event.is_empty(), verb == Verb::Raise),
         ("data", body.data.is_some(), verb == Verb::Raise),
@@ -178,6 +180,7 @@ fn add_action(
     if let Some((name, ..)) = options.iter().find(|(_, is_given, applies)| *is_given && !applies) {
         return Err(invalid(format!("{name} does not apply to {}", verb.name())));
     }
+
     plan.data = body.data.or(body.result).map(|data| data.get().to_owned());
     if verb == Verb::Raise && !(1..=EVENT_BYTES_MAX).contains(&plan.event.len()) {
         return Err(invalid(format!("raise needs event, a name of up to {EVENT_BYTES_MAX} bytes")));
@@ -187,6 +190,7 @@ fn add_action(
             "in a batch, data or a result has at most {DATA_BYTES_MAX} bytes"
         )));
     }
+
     let has_ids = !plan.ids.is_empty();
     if plan.is_forced && !has_ids && filter.status.is_empty() {
         return Err(invalid(
@@ -198,6 +202,7 @@ fn add_action(
             "from needs ids: in the instances of a filter, one number can be different steps",
         ));
     }
+
     let names_step = filter.name.is_some() && filter.failed_step.is_some();
     if verb == Verb::Retry && plan.data.is_some() && !has_ids && !names_step {
         return Err(invalid(
@@ -216,6 +221,7 @@ fn add_circumstances(plan: &mut Plan, query: &BatchQuery, app_id: &str) -> Resul
             RATES.end()
         )));
     }
+
     if let Some(as_of_us) = value::<u64, _>(&query.as_of, "asOf", "the asOf of a count")? {
         plan.as_of_us = plan.as_of_us.min(as_of_us);
     }

@@ -65,10 +65,12 @@ async fn list(
             return Err(malformed(&format!("order is id, oldest or newest, not {other:?}")));
         }
     };
+
     let (filter, mut warnings) = query.lenient_filter(&*x.host.world)?;
     let limit = page.limit.get().and_then(|text| text.parse().ok()).unwrap_or(LIMIT);
     let workflows = find(x.host, page.app_id.get())?;
     warnings.extend(warnings_for(&workflows, &filter).await?);
+
     let found = workflows.search(&filter, order, page.after.get(), limit).await;
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let workflows =

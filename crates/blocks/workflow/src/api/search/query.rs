@@ -112,6 +112,7 @@ impl FilterQuery {
         for word in self.status.get().into_iter().flat_map(|list| list.split(',')) {
             status.push(status_named(word.trim()).map_err(|error| invalid(error.to_string()))?);
         }
+
         status.sort_unstable();
         status.dedup();
         if let Some(cause) = self.cause.get().filter(|cause| CauseId::parse(cause).is_none()) {
@@ -125,6 +126,7 @@ impl FilterQuery {
         if self.tags.0.len() > TAGS_MAX {
             return Err(invalid(format!("a filter has at most {TAGS_MAX} tags")));
         }
+
         Ok(Filter {
             status,
             name: text(&self.name),
@@ -248,6 +250,7 @@ impl<Q: Parameters> Parameters for Filtered<Q> {
         /// How many parameters without effect are told.
         const STRAYS_MAX: usize = 10;
         let mut read = Self::new(FilterQuery::read(query), Q::read(query));
+
         // What has been understood is what can be written again.
         let understood = written(&read);
         let understood = BTreeSet::from_iter(Query(&understood).pairs());
@@ -259,6 +262,7 @@ impl<Q: Parameters> Parameters for Filtered<Q> {
                 Stray::named(&name)
             });
         }
+
         if query.pairs().count() < query.0.split('&').filter(|pair| !pair.is_empty()).count() {
             read.strays.push(Stray::Unreadable);
         }

@@ -51,6 +51,7 @@ pub(super) async fn run(args: CheckArgs, context: &Context) -> Outcome {
     if let Some(throwaway) = checker.throwaway {
         throwaway.stop().await;
     }
+
     let is_complete = checked?;
     let mut report = checker.report;
     if report.instances == 0 && args.fail_if_empty {
@@ -102,6 +103,7 @@ impl Checker<'_> {
                 return Ok(());
             }
         }
+
         self.report.add(path, &verdicts);
         self.throwaway = Some(throwaway);
         Ok(())
@@ -125,6 +127,7 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
         output::text(&format!("  {}", finding.divergence.reason));
         output::text(&format!("  such as {}", finding.ids.join(", ")));
     }
+
     let failed = match report.failed_instances {
         0 => String::new(),
         count => format!(" and {}", counted(count, "failed instance")),
@@ -141,6 +144,7 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
             "The others were not checked, since the code has hung or exited {RESTARTS_MAX} times."
         ));
     }
+
     output::text(match (passed, report.findings.is_empty()) {
         (true, true) => "The code agrees with their histories.",
         (true, false) if report.findings.iter().any(|finding| finding.has_failed) => {

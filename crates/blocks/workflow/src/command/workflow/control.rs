@@ -77,6 +77,7 @@ impl RaiseArgs {
             (id, event) = instance_and_event(&event)?;
             ids.push(id);
         }
+
         let given = given.as_deref().map(data).transpose()?.unwrap_or_default();
         if let Some(id) = many.single(&ids) {
             raise(&client_args, context, [id, &event], given).await?;
@@ -100,6 +101,7 @@ impl SuspendArgs {
             options.query.recursive = recursive.then_some(true).into();
             return many.run(verb, ids, options, &client_args, context).await;
         };
+
         let query = suspend_query(recursive);
         if verb == Verb::Suspend {
             apply::<PauseWorkflow>(&client_args, context, id, &query, "pauses").await?;

@@ -146,6 +146,7 @@ impl Pages {
             after: after.into(),
             ..PageQuery::default()
         };
+
         let query = Filtered::new(self.conditions.clone(), page);
         let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
         // Every page has the same warnings.

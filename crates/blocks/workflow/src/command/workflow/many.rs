@@ -126,6 +126,7 @@ impl Many {
             }
             _ => failure,
         })?;
+
         if is_filtered {
             output::note(&format!(
                 "Batch {}: {}.",
@@ -133,6 +134,7 @@ impl Many {
                 matching(batch.total, batch.is_total_complete)
             ));
         }
+
         if self.no_wait {
             output::done(format, &batch.id, "batchID", &batch);
             output::note(&how_to_follow(&batch.id, client_args));
@@ -169,6 +171,7 @@ fn is_confirmed(verb: Verb, count: &BatchCount, has_terminal: bool) -> Result<bo
         let advice = "`outrigger workflow list` shows the instances that the filter finds";
         return Err(Failure::new("OUTR-0022", Exit::NotFound, what).help(advice));
     }
+
     let matches = matching(count.count, count.is_complete);
     if !has_terminal {
         let what = format!("{matches}, and nothing was changed: there is no terminal to ask on");

@@ -56,6 +56,7 @@ pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
         return many.run(Verb::Purge, ids, options, &client_args, context).await;
     }
     many.check(&ids)?;
+
     let client = client_args.runtime.client(context)?;
     let is_search = ids.is_empty();
     let search = Search { status, until: older_than, ..Search::default() };
@@ -68,6 +69,7 @@ pub(super) async fn run(args: PurgeArgs, context: &Context) -> Outcome {
         if is_search && reply.status == StatusCode::NOT_FOUND {
             continue;
         }
+
         match reply.success(&what(&id)) {
             Ok(_) => done(client_args.output.format(), &id, &format!("{id} is removed")),
             Err(failure) => {

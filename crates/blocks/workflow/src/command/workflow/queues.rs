@@ -42,6 +42,7 @@ pub(super) async fn run(args: QueuesArgs, context: &Context) -> Outcome {
         limit: args.limit.into(),
         ..QueuesQuery::default()
     };
+
     let found = ListWorkflowQueues::call(&client, []).query(&query).send("workflow queues").await?;
     output::rows(args.client_args.output.format(), &QUEUES, &found.queues);
     if !found.is_complete {

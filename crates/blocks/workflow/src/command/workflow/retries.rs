@@ -21,6 +21,7 @@ pub(super) fn folded(events: &[WorkflowEvent]) -> Vec<WorkflowEvent> {
             continue;
         }
         shown.extend_from_slice(&rest[..ATTEMPT_EVENTS]);
+
         let last = &rest[(attempts - 1) * ATTEMPT_EVENTS + 1];
         shown.push(WorkflowEvent {
             event: format!("failed {} times more", attempts - 1),
@@ -52,6 +53,7 @@ fn only_equal_failures_in_a_row_are_folded() {
         error: error.map(str::to_owned),
         ..WorkflowEvent::default()
     };
+
     let attempt = |error| {
         [
             event("wanted", None),

@@ -51,6 +51,7 @@ pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
         options.body.result = result;
         return many.run(Verb::Retry, ids, options, &client_args, context).await;
     };
+
     let body = RetryBody {
         from,
         result,
@@ -59,6 +60,7 @@ pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
         by: operator(context),
         ..RetryBody::default()
     };
+
     let client = client_args.runtime.client(context)?;
     let retried = RetryWorkflow::call(&client, [COMPONENT, id]).json(&body).send(&what(id)).await?;
     let message = summary(&retried, body.result.is_some());

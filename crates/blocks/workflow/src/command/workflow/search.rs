@@ -86,6 +86,7 @@ pub(super) async fn list(
         let [without_error @ .., _] = &INSTANCES;
         output::rows(format, without_error, &found);
     }
+
     if pages.has_more() {
         output::note("There are more instances: raise --limit, or select some, as with --status.");
     } else if found.is_empty() && !search.is_empty() {
@@ -126,6 +127,7 @@ pub(super) async fn failures(
     } else {
         output::rows(format, &GROUPS, &found.groups);
     }
+
     warn(&found.warnings);
     if !found.is_complete {
         output::note("Not all failures were counted: select fewer, as with --name.");
@@ -176,6 +178,7 @@ async fn exported(client: Client, listed: ListedWorkflow) -> Result<Option<Json>
     if history.status == StatusCode::NOT_FOUND {
         return Ok(None);
     }
+
     let instance = answer::Json::<WorkflowStatus>::decode(instance, &what(&id))?;
     let history = answer::Json::<WorkflowHistory>::decode(history, &what(&id))?;
     let exported = Json::of(&instance).with("tags", Json::of(&tags));

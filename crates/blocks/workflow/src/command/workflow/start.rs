@@ -52,6 +52,7 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
         reuse_id: args.no_reuse_id.then_some(false).into(),
         ..StartParameters::default()
     };
+
     let input = args.input.as_deref().map(data).transpose()?;
     let client = args.client_args.runtime.client(context)?;
     let path = [COMPONENT, args.name.as_str()];
@@ -66,6 +67,7 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
             input: input.as_deref(),
             ..SignalBody::default()
         };
+
         let call = SignalWithStartWorkflow::call(&client, path).query(&query).json(&body);
         let signalled = call.send(&what).await?;
         output::done(format, &signalled.id, "instanceID", &signalled);

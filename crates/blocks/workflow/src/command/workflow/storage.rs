@@ -43,11 +43,13 @@ pub(super) async fn reencrypt(args: ReencryptArgs, context: &Context) -> Outcome
         for (key, count) in page.unreadable {
             *total.unreadable.entry(key).or_default() += count;
         }
+
         total.next = page.next;
         if total.next.is_none() {
             break;
         }
     }
+
     let message = summary(&total, args.dry_run);
     output::done(args.client_args.output.format(), &message, "outdated", &total);
     Ok(if is_complete(&total, args.dry_run) { ExitCode::SUCCESS } else { Exit::Failed.into() })
@@ -70,6 +72,7 @@ fn summary(total: &WorkflowReencryption, is_dry_run: bool) -> String {
             "{withheld} requests wait after a restore: decide on them with `outrigger restored`, and repeat this"
         ));
     }
+
     if is_complete(total, is_dry_run) {
         lines.push(match key {
             Some(key) => format!("all data is encrypted with {key}, and needs no other key"),

@@ -25,6 +25,7 @@ async fn as_of_earlier_release(workflows: &Workflows, ids: &[&str]) {
         stored.summary = None;
         writes.push(put(keys.record, &stored));
     }
+
     let keys = Keys::from_text("shop", "gone");
     let gone = record(space, &EngineName::from_text("shop"), "gone").await.unwrap().unwrap();
     writes.extend(keys.listing_writes(Some(&gone.indexed()), None));

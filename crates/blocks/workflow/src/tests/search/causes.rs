@@ -25,6 +25,7 @@ fn failed(
             ..Default::default()
         })
     };
+
     let started = pb::ExecutionStartedEvent { input: Some(input.to_owned()), ..Default::default() };
     let step_failed = pb::TaskFailedEvent {
         task_scheduled_id: 1,
@@ -39,6 +40,7 @@ fn failed(
         event(2, 0, scheduled("refund")),
         event(-1, 0, EventType::TaskCompleted(refunded)),
     ];
+
     let mut instance = Instance { failure: Some(own), ended_us: 1, ..Instance::default() };
     instance.summarize(&history);
     instance
@@ -113,6 +115,7 @@ fn other_words_types_steps_statuses_and_places_make_other_groups() {
         };
         cause_of("", "charge", details)
     };
+
     let python = |line, code| {
         format!(
             "  File \"sdk.py\", line 1, in run\n    f()\n  File \"shop.py\", line {line}, in charge\n    {code}\n"
@@ -120,6 +123,7 @@ fn other_words_types_steps_statuses_and_places_make_other_groups() {
     };
     assert_eq!(at(python(7, "a['vat']")), at(python(9, "a['vat']")));
     assert_ne!(at(python(7, "a['vat']")), at(python(7, "b['iban']")));
+
     let javascript = |function, line| {
         format!("TypeError: None\n    at {function} (shop.js:{line}:3)\n    at run (sdk.js:1:1)")
     };

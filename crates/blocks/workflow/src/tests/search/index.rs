@@ -23,6 +23,7 @@ async fn each_condition_finds_its_instances() {
     let eu = json!({"region": "eu"});
     run(&setup, &shop, "z1", json!({"steps": ["pay"], "tags": eu})).await;
     run(&setup, &shop, "y2", json!({"steps": ["pay", "wait Packed"], "status": "paid"})).await;
+
     let between = rfc3339(setup.world.wall());
     setup.pass(1).await;
     run(&setup, &shop, "x3", json!({"steps": ["wait packed"], "tags": eu})).await;
@@ -75,6 +76,7 @@ async fn no_row_outlives_a_purge_the_retention_or_the_reuse_of_an_id() {
     setup.pass(60).await;
     assert_eq!(found(&shop, json!({"tags": {"of": "ann"}})).await, "");
     assert_eq!(found(&shop, json!({"name": "order"})).await, "reused");
+
     shop.purge("reused", PurgeMode { recurse: true, force: true }).await.unwrap();
     for id in ["purged", "expired", "reused"] {
         assert_eq!(rows_of(&shop, id).await, [0; 0], "{id}");
@@ -104,6 +106,7 @@ async fn a_long_join_over_workflows_and_sagas_loses_nothing() {
     sagas.expect_instances();
     connect(&setup, sagas, crate::WORKER_CONCURRENCY);
     setup.pass(1).await;
+
     let mut writes = Vec::new();
     let mut expected = Vec::new();
     for number in 0..3_000 {
@@ -116,12 +119,14 @@ async fn a_long_join_over_workflows_and_sagas_loses_nothing() {
                 record.tags.insert(name.to_owned(), String::new());
             }
         }
+
         let engine = if is_match && number % 2 == 1 { sagas } else { &shop };
         let keys = Keys::new(engine.name(), &format!("{number:04}"));
         writes.push(put(keys.record.clone(), &record));
         writes.extend(keys.index_writes(None, Some(record.indexed())));
         expected.extend(is_match.then_some(keys.instance));
     }
+
     shop.hub().space.write(writes).await.unwrap();
     assert_eq!(found(&shop, json!({"tags": {"even": "", "odd": ""}})).await, expected.join(" "));
     let even = filter(json!({"tags": {"even": ""}}));
@@ -168,6 +173,7 @@ async fn a_paused_instance_has_the_cause_of_a_failed_one_until_it_is_retried() {
     shop.suspend("paused", None).await.unwrap();
     let groups = shop.failures(&filter(json!({}))).await.unwrap().items;
     assert_eq!(Vec::from_iter(groups.iter().map(|group| group.count)), [2, 1]);
+
     let of_step = json!({"error": "KeyError", "failedStep": "fail"});
     assert_eq!(found(&shop, of_step.clone()).await, "failed paused");
     assert_eq!(found(&shop, json!({"error": "ValueError", "status": ["stalled"]})).await, "first");

@@ -81,6 +81,7 @@ fn respond(events: &[HistoryEvent]) -> pb::WorkflowResponse {
             _ => {}
         }
     }
+
     let end = |status: OrchestrationStatus, failure_details| {
         Action::CompleteWorkflow(pb::CompleteWorkflowAction {
             workflow_status: status.into(),
@@ -89,6 +90,7 @@ fn respond(events: &[HistoryEvent]) -> pb::WorkflowResponse {
             ..Default::default()
         })
     };
+
     let fail = |error_type, message| {
         end(OrchestrationStatus::Failed, Some(crate::events::failure(error_type, message)))
     };
@@ -124,6 +126,7 @@ fn respond(events: &[HistoryEvent]) -> pb::WorkflowResponse {
             }),
         },
     };
+
     pb::WorkflowResponse {
         actions: vec![pb::WorkflowAction { id, router: None, workflow_action_type: Some(action) }],
         custom_status: input["status"].as_str().map(|status| json!(status).to_string()),
@@ -165,6 +168,7 @@ async fn found(workflows: &Workflows, conditions: Value) -> String {
     let mut newest = paged(workflows, &filter, Order::Newest, 1).await;
     newest.reverse();
     assert_eq!(newest, oldest, "{filter:?}");
+
     newest.sort();
     assert_eq!(paged(workflows, &filter, Order::Id, 3).await, newest, "{filter:?}");
     assert_eq!(

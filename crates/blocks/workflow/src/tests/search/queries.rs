@@ -40,6 +40,7 @@ async fn a_filter_is_the_same_as_a_query_and_as_json() {
         parsed("since=2027-01-04&until=2027-01-05"),
         parsed("since=2027-01-04T00:00:00Z&until=2027-01-05T00:00:00Z")
     );
+
     let filter = parsed(
         "status=FAILED,+stalled&name=a%26b&tag.k%3D=v+w&since=2h&until=1h&customStatus=s&waitingFor=e\
          &waitingSince=1m&error=E&errorText=t&failedStep=f&cause=00000000abcd",

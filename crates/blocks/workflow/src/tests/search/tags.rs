@@ -77,6 +77,7 @@ async fn existing_instances_get_the_tags_of_a_new_document_and_go_on() {
     load_document(&shop);
     setup.pass(15).await;
     assert_eq!(of_customer(&shop, "ann").await.split(' ').count(), 70);
+
     shop.raise("open", "packed", None).await.unwrap();
     setup.pass(1).await;
     let ended = json!({"status": ["completed"], "tags": {"customer": "bob"}});

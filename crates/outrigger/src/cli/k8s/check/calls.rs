@@ -30,6 +30,7 @@ pub(super) fn findings(inventory: &Inventory) -> Vec<Finding> {
             findings.extend(Call { from, to }.finding(inventory, &app.label, from));
         }
     }
+
     for document in inventory.documents.iter().chain(&inventory.foreign_documents) {
         for call in in_policies(document, &apps) {
             findings.extend(call.finding(
@@ -49,6 +50,7 @@ impl Call<'_> {
         if (from == inventory.namespace) == to.is_in(&inventory.namespace) {
             return None;
         }
+
         let object = if namespace == inventory.namespace {
             label.to_owned()
         } else {
@@ -121,6 +123,7 @@ fn settings<'a>(inventory: &'a Inventory, app: &'a Workload) -> Vec<&'a str> {
         }
         maps.extend(items(&container["envFrom"]).iter().map(|source| &source["configMapRef"]));
     }
+
     if name_of(app).is_in(&inventory.namespace) {
         let data = maps
             .iter()

@@ -75,6 +75,7 @@ impl<'a> Cluster<'a> {
                 }
             }
         }
+
         match self.other_namespaces().await {
             Ok(others) => objects.extend(others),
             Err(error) => {

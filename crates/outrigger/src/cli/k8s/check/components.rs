@@ -60,6 +60,7 @@ fn unsupported(inventory: &Inventory, label: &str, component: &Component) -> Opt
         );
         return Some(finding.remedy("Make sure that a pluggable component of each pod offers it."));
     }
+
     let message = format!("the type {type_name} is not supported");
     let finding = Finding::new(severity_of_loss(inventory, component), UNSUPPORTED, label, message);
     Some(finding.remedy("Change to a supported type, or run it as a pluggable component. To go without it, set spec.ignoreErrors."))
@@ -80,6 +81,7 @@ fn changed_names(label: &str, component: &Component) -> Vec<Finding> {
         let message = "its keys would not be found, because Dapr stores the keyPrefix in lowercase";
         findings.push(error(message.to_owned()).remedy("Write the keyPrefix in lowercase."));
     }
+
     // Without the entry, the controller's sidecars use Dapr's names. Dapr ignores the entry.
     let Some(is_scoped) = switch(component, "namespaceScoped") else { return findings };
     let mut values = component.metadata.iter().filter_map(|entry| component.literal(&entry.name));
@@ -90,6 +92,7 @@ fn changed_names(label: &str, component: &Component) -> Vec<Finding> {
         "pubsub" if is_scoped != names_namespace => "topics",
         _ => return findings,
     };
+
     let message = format!("namespaceScoped gives its {renamed} other names than Dapr has used");
     findings.push(error(message).remedy("Remove namespaceScoped."));
     findings
@@ -107,6 +110,7 @@ fn left_behind(label: &str, component: &Component) -> Vec<Finding> {
             "Let workflows finish. Stop all of Dapr's pods before the first moved pod starts, or both activate the same actors. Then create the reminders again.",
         );
     }
+
     if component.entry("outboxPublishPubsub").is_some() {
         add(
             Severity::Warning,
@@ -114,6 +118,7 @@ fn left_behind(label: &str, component: &Component) -> Vec<Finding> {
             "Stop writes, and let Dapr publish the events before the move.",
         );
     }
+
     if component.type_name == "state.sqlite" && switch(component, "embedded") != Some(true) {
         add(
             Severity::Error,
@@ -121,6 +126,7 @@ fn left_behind(label: &str, component: &Component) -> Vec<Finding> {
             "Copy the values through the state API. Add the entry embedded: \"true\" to begin empty.",
         );
     }
+
     if component
         .literal("consumerGroupRebalanceStrategy")
         .is_some_and(|strategy| strategy.eq_ignore_ascii_case("sticky"))

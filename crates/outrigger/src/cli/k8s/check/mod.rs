@@ -139,6 +139,7 @@ fn print(inventory: &Inventory, findings: &[Finding], has_passed: bool) {
             output::text(&format!("    {remedy}"));
         }
     }
+
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count();
     output::line(&format!(
         "{} (apps: {}, documents: {}, errors: {}, warnings: {})",

@@ -87,6 +87,7 @@ impl Reference<'_> {
             }
             Some(_) => return None,
         };
+
         let message = format!("its secrets are in the store {}, {why}", self.store);
         Some(
             self.unresolved(message)
@@ -132,6 +133,7 @@ fn references_of<'a>(document: &'a Document, inventory: &Inventory) -> Vec<Refer
         });
         Ok(String::new())
     };
+
     match document.body() {
         Some(Body::Component(component)) => drop(resolve(component, &record, &|_| None)),
         Some(Body::HttpEndpoint(endpoint)) => {

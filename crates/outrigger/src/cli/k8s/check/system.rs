@@ -38,6 +38,7 @@ pub(super) fn findings(
         )
         .why(error)
     })?;
+
     let checked = check(&files.subject(inventory)?, &Environment::default(), context);
     let mut findings =
         Vec::from_iter(checked.findings.into_iter().map(|finding| files.finding(finding)));
@@ -59,6 +60,7 @@ pub(super) fn findings(
             _ => {}
         }
     }
+
     for finding in &mut findings {
         if finding.code == codes::ENV_NOT_SET.id {
             finding.severity = Severity::Note;
@@ -84,6 +86,7 @@ impl Files {
         for document in inventory.documents.iter().filter(|document| document.resource.is_some()) {
             files.add(&document.label, &without_local_secrets(document))?;
         }
+
         if inventory.component(SECRET_STORE).is_none() {
             let built_in = json!({
                 "apiVersion": "dapr.io/v1alpha1",
@@ -115,6 +118,7 @@ impl Files {
             resources: vec![self.folder.path().join(RESOURCES)],
             ..AppSettings::read(&Layers::default(), "app", true)?
         };
+
         let apps = Vec::from_iter(inventory.apps().map(|app| {
             AppSettings {
                 id: app.app_id().to_owned(),

@@ -171,6 +171,7 @@ async fn each_workload_gets_the_verdict_of_the_webhook_once() {
         pod["metadata"]["ownerReferences"] = json!([{ "kind": "ReplicaSet", "name": owner }]);
         pod
     };
+
     let cart = app("cart", &[("app-prot", "80")]);
     let of_rollout = app("web", &[("config", "absent")]);
     assert_finds(
@@ -202,6 +203,7 @@ async fn calls_across_the_border_name_their_grant() {
     web["metadata"]["namespace"] = json!("default");
     web["spec"]["template"]["spec"]["containers"][0]["args"] =
         json!(["--cart=cart.shop", "pay.bank"]);
+
     let policy = |id, action| json!({ "appId": id, "namespace": id, "trustDomain": "public", "defaultAction": action });
     let access = json!({ "defaultAction": "deny", "policies": [policy("audit", "allow"), policy("trial", "deny")] });
     let resiliency = json!({ "policies": { "timeouts": { "short": "1s" } }, "targets": { "apps": { "stock.depot": { "timeout": "short" } } } });

@@ -44,12 +44,14 @@ fn of_namespace(inventory: &Inventory) -> Vec<Finding> {
         });
         return findings;
     }
+
     if ids.len() > 1 {
         let message = format!("these apps move together: {}", ids.join(", "));
         findings.push(
             note(&message).remedy("The sidecars of Dapr and Outrigger cannot call each other."),
         );
     }
+
     let remedy = "The check cannot see whether there are any. Let workflows finish, and create reminders and jobs again.";
     findings.push(note("workflows, reminders and jobs stay with Dapr").remedy(remedy));
     findings

@@ -92,6 +92,7 @@ impl Injector {
         if !Annotations::are_enabled(pod) || has(&pod["spec"]["volumes"], RESOURCES_VOLUME) {
             return Ok(Vec::new());
         }
+
         let mut annotations = Annotations::of(pod)?;
         let app_id = app_id(pod, &mut annotations)?;
         let has_metrics = pod["metadata"]["annotations"]["dapr.io/enable-metrics"]
@@ -114,6 +115,7 @@ impl Injector {
         for app in list(spec, "containers")? {
             add_missing(app, "env", &app_env)?;
         }
+
         self.apply_defaults(&mut sidecar.container);
         add_missing(spec, "imagePullSecrets", &connection.image_pull_secrets())?;
         add_ports(spec, &mut sidecar)?;
@@ -121,12 +123,14 @@ impl Injector {
         if sidecar.is_native {
             order_start_and_stop(spec, &mut sidecar.container)?;
         }
+
         pluggable.place(spec, &mut sidecar)?;
         place(spec, sidecar.container, sidecar.is_native)?;
         if has(&spec["volumes"], pluggable::VOLUME) {
             allow_eviction(&mut pod["metadata"], pluggable::VOLUME);
         }
         eviction::release_scratch(pod);
+
         // The controller reads it for the app's Service.
         annotations.take("sidecar-svc-annotations");
         warnings.extend(annotations.unused());
@@ -147,6 +151,7 @@ impl Injector {
                 }
             }
         }
+
         if let Some(policy) = &self.pull_policy {
             container["imagePullPolicy"] = policy.as_str().into();
         }
@@ -163,6 +168,7 @@ fn app_id(pod: &Value, annotations: &mut Annotations) -> Result<String, Failure>
         .ok_or_else(|| {
             invalid("a pod with a generated name needs the annotation dapr.io/app-id")
         })?;
+
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if id.len() > APP_ID_CHARS_MAX || !id.chars().all(is_allowed) || id.trim_matches('-') != id {
         return Err(invalid(format!("dapr.io/app-id cannot be {id:?}")).help(format!(
@@ -197,10 +203,12 @@ fn base(
             .push(format!("dapr.io/sidecar-image is ignored, because {image} is Dapr's sidecar"));
     }
     annotations.set_default("internal-grpc-port", DIRECT_PORT.to_string());
+
     let mut flags = Vec::new();
     if annotations.parse("disable-builtin-k8s-secret-store", spellings::switch)? == Some(true) {
         flags.push("--disable-builtin-k8s-secret-store".to_owned());
     }
+
     Ok(Base {
         image: image.unwrap_or_else(|| connection.image.clone()),
         default_app_id: app_id,
@@ -232,6 +240,7 @@ fn add_ports(spec: &Value, Sidecar { container, layers, .. }: &mut Sidecar) -> R
     let ports = list(container, "ports")?;
     ports.push(json!({ "name": "dapr-http", "containerPort": HTTP_PORT }));
     ports.push(json!({ "name": "dapr-grpc", "containerPort": layers.port("grpc.port") }));
+
     let is_taken = containers(spec)
         .flat_map(|other| items(&other["ports"]))
         .chain(ports.iter())
@@ -270,6 +279,7 @@ fn order_start_and_stop(spec: &Value, container: &mut Value) -> Result<(), Failu
         let delay = &mut container["livenessProbe"]["initialDelaySeconds"];
         *delay = delay.as_u64().max(startup["failureThreshold"].as_u64()).into();
     }
+
     container["lifecycle"] =
         json!({ "preStop": { "exec": { "command": ["outrigger", "k8s", "pre-stop"] } } });
     add_missing(
@@ -286,6 +296,7 @@ fn remove_dapr(spec: &mut Value) -> Result<(), Failure> {
     if !containers(spec).any(is_daprs) {
         return Ok(());
     }
+
     let mut seen = Vec::new();
     for key in CONTAINER_LISTS {
         list(spec, key)?.retain(|container| !is_daprs(container) && is_first(&mut seen, container));

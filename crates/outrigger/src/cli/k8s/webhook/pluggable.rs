@@ -44,6 +44,7 @@ impl Pluggable {
                 "dapr.io/pluggable-components names {name}, which is not among the pod's containers"
             ));
         }
+
         let is_component = |container: &mut Value| {
             named.iter().any(|name| container["name"] == *name)
                 || has(&container["volumeMounts"], VOLUME)
@@ -63,6 +64,7 @@ impl Pluggable {
                     ))
                     .help(format!("give another name in {CONTAINER_ANNOTATION}")));
                 }
+
                 for mount in items(&container["volumeMounts"]) {
                     add_missing(
                         spec,
@@ -91,6 +93,7 @@ impl Pluggable {
             mounts.retain(|mount| mount["mountPath"] != self.folder);
             mounts.push(json!({ "name": VOLUME, "mountPath": self.folder }));
         }
+
         self.containers
             .into_iter()
             .try_for_each(|container| place(spec, container, sidecar.is_native))
@@ -106,6 +109,7 @@ fn described(component: &Value, app_id: &str) -> Result<Option<Value>, Failure> 
     if text.is_empty() || !is_in_scope {
         return Ok(None);
     }
+
     let name = component["metadata"]["name"].as_str().unwrap_or_default();
     let mut container: Map<String, Value> = serde_json::from_str(text).map_err(|error| {
         invalid(format!(
@@ -114,6 +118,7 @@ fn described(component: &Value, app_id: &str) -> Result<Option<Value>, Failure> 
         .why(error)
     })?;
     container.entry("name").or_insert_with(|| name.replace('.', "-").into());
+
     let container = Value::from(container);
     // An API server does not authenticate itself to webhooks by default, so any pod can ask for what a pod would get.
     if has_literals(&container) && component["metadata"]["annotations"][PUBLIC_ANNOTATION] != "true"

@@ -75,6 +75,7 @@ fn only_volumes_without_data_are_offered_to_the_autoscaler() {
     let mut own = pod(&[store]);
     own["metadata"]["annotations"][SAFE_TO_EVICT_ANNOTATION] = "mine".into();
     assert_eq!(listed(own, &[]), "mine,outrigger-scratch");
+
     // The component's volume `cache` may have data.
     let plugged = pod(&[store, ("inject-pluggable-components", "true")]);
     assert_eq!(

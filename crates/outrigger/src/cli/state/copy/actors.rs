@@ -15,6 +15,7 @@ impl Copy<'_> {
         if is_claimed || !matches!(source.store, AnyStore::Embedded(_)) {
             return Ok(());
         }
+
         if let Some(other) = self.journal.origin_of_actors(&target.actor_prefix).await?
             && other != source.actor_prefix
             && !args.overwrite
@@ -35,6 +36,7 @@ impl Copy<'_> {
         if !self.has_actors {
             return Ok(());
         }
+
         output::note(&format!(
             "Active actors keep their old state, so restart the instances of {id} that use {} already.",
             args.to
@@ -45,6 +47,7 @@ impl Copy<'_> {
                 app_of(&target.actor_prefix)
             ));
         }
+
         if !args.dry_run
             && let Some(manifest) = self.manifest
         {

@@ -29,6 +29,7 @@ impl Copy<'_> {
             return Ok(());
         }
         let Some(prefix) = prefix_of_owner(key) else { return Ok(()) };
+
         // Counters are copied concurrently, and none may be written before the guard of its prefix has passed.
         let mut guarded = self.guarded_prefixes.lock().await;
         if !guarded.contains(prefix) && !self.keys_of_app(self.target).contains(key) {
@@ -49,10 +50,12 @@ impl Copy<'_> {
                 "The values with the prefix {prefix:.200?} get the encryption key of this app too. If their app has another key or none, it needs this one as its secondaryEncryptionKey. --only-app avoids that."
             ));
         }
+
         // The embedded store knows of each value whether it is encrypted.
         if !target.encryption.is_external {
             return Ok(());
         }
+
         let name = self.name_of_target();
         let mark = mark_of(target, name, prefix, Arc::clone(&self.world) as _);
         let deadline = Deadline::after(&*self.world, WRITE_TIMEOUT);
@@ -63,6 +66,7 @@ impl Copy<'_> {
             }
             return Ok(());
         }
+
         // Without a primary key, this only looks for the mark.
         let checked = mark.before_write(deadline).await;
         if mark.refuses_writes() {

@@ -69,12 +69,14 @@ impl Copy<'_> {
                 self.guard_other_app(&entry.key, fate).await?;
                 fates.push(fate);
             }
+
             if !self.args.dry_run && !changes.is_empty() {
                 if !self.write(changes).await? {
                     continue;
                 }
                 in_target = read(self.target, to, &keys).await?;
             }
+
             let mut notes = Vec::new();
             for ((entry, in_target), mut fate) in entries.iter().zip(in_target).zip(fates) {
                 let is_equal =
@@ -89,6 +91,7 @@ impl Copy<'_> {
                         fate = Fate::Newer;
                     }
                 }
+
                 let note = in_target.as_ref().map(note_of);
                 if is_equal == Some(true) && matches!(fate, Fate::Same | Fate::Written) {
                     notes.push((&*entry.key, note));
@@ -144,6 +147,7 @@ impl Copy<'_> {
             let why = format!("the counter {key:.200?} has a lifetime, which it would lose there");
             return Err(failed(to, "written", &why).help("wait until it has expired, or delete it"));
         }
+
         let name = [name_of_counter(key)];
         let noted = self.journal.read(&name).await?.pop().flatten();
         for _ in 0..ATTEMPTS_MAX {
@@ -162,6 +166,7 @@ impl Copy<'_> {
             if matches!(fate, Fate::Kept | Fate::Newer) || self.args.dry_run {
                 return Ok(fate);
             }
+
             if is_equal || self.write(in_target.copy_from(&wanted, self.world.wall())).await? {
                 return self
                     .journal
@@ -206,6 +211,7 @@ impl Copy<'_> {
                 missing.push(entry);
             }
         }
+
         let mut changes = Vec::new();
         let mut notes = Vec::new();
         for Listed { key, item } in &missing {

@@ -75,6 +75,7 @@ impl Journal {
                 failure.what()
             ));
         });
+
         let completion = if args.only_app {
             format!("{COMPLETE_FOR_APP}{}", name_of(&[app_prefix]))
         } else {
@@ -82,6 +83,7 @@ impl Journal {
         };
         let mut journal =
             Self { store: store.ok(), is_complete: false, completion, is_dry_run: args.dry_run };
+
         // A target that cannot be listed counts as in use. An empty one has been cleared for a new attempt.
         let is_in_use = !matches!(target.store.walk("").find(|_| true).await, Ok(None))
             || matches!(&target.store, AnyStore::Embedded(store) if store.has_counters("").await != Ok(false));

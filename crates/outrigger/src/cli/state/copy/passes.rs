@@ -155,6 +155,7 @@ impl<'a> Copy<'a> {
                 if !matches!(treatment, Treatment::LeftOut(_) | Treatment::OfOtherApp) {
                     rows.push((Row::Entry(key.clone()), item.expires_at));
                 }
+
                 if let (Treatment::InboxId(id), AnyStore::External(store), false) =
                     (&treatment, &target.store, expects_ids)
                     && store.alone(id) == id
@@ -165,6 +166,7 @@ impl<'a> Copy<'a> {
                         .map_err(|error| failed(&args.to, "written", &error))?;
                     expects_ids = true;
                 }
+
                 match treatment {
                     Treatment::Value(in_target) | Treatment::InboxId(in_target) => {
                         if source.actor_key(&key).is_some() {
@@ -188,10 +190,12 @@ impl<'a> Copy<'a> {
                     Treatment::Outbox | Treatment::Skipped => {}
                 }
             }
+
             let values = values.into_iter().map(|(key, item)| Listed { key, item }).collect();
             self.copy_rows(&rows, values, counters).await?;
             self.report_progress();
         }
+
         let mut after = None;
         while let Some(counters) = self.next_counter_rows(&rules, &args.from, &mut after).await? {
             let rows = Vec::from_iter(counters.iter().map(|key| (Row::Counter(key.clone()), None)));
@@ -214,6 +218,7 @@ impl<'a> Copy<'a> {
         }
         self.copy_counters(counters).await?;
         self.copy_values(values).await?;
+
         // The counts do not say which rows still differ, so no later row counts as copied.
         if self.counts.is_exact()
             && let Some(manifest) = manifest
@@ -229,6 +234,7 @@ impl<'a> Copy<'a> {
         let rules = self.rules(source, target);
         let unread = |error| failed(MANIFEST, "read", &error);
         let not_noted = |error| failed(MANIFEST, "written", &error);
+
         // A row is in the manifest once for each address that it was copied to.
         let mut seen = BTreeSet::new();
         let mut notes = manifest.notes();
@@ -274,6 +280,7 @@ impl<'a> Copy<'a> {
             ));
             return Ok(());
         }
+
         if let Some(manifest) = manifest {
             return self.pass_over_manifest(manifest).await;
         }
@@ -282,6 +289,7 @@ impl<'a> Copy<'a> {
             let failure = Failure::new("OUTR-0030", Exit::Failed, what);
             return Err(failure.help("check its address and its database"));
         }
+
         // The actors of the target may be those that the source has in another namespace.
         let keeps_actors = !self.has_actors && !self.left_out.is_empty();
         let rules = self.rules(target, source);
@@ -304,10 +312,12 @@ impl<'a> Copy<'a> {
                     | Treatment::Skipped => {}
                 }
             }
+
             self.delete_counters(counters).await?;
             self.delete_values(values).await?;
             self.report_progress();
         }
+
         let mut after = None;
         while let Some(counters) = self.next_counter_rows(&rules, &args.to, &mut after).await? {
             self.delete_counters(counters).await?;
@@ -346,6 +356,7 @@ impl<'a> Copy<'a> {
         let (AnyStore::External(source), false) = (&self.source.store, self.args.partial) else {
             return Ok(());
         };
+
         let from = &self.args.from;
         let unread = |error| failed(from, "read", &error);
         let missing = |what: &str| {
@@ -359,6 +370,7 @@ impl<'a> Copy<'a> {
         if source.has_unlisted().await.map_err(unread)? {
             return Err(missing("sets or maps"));
         }
+
         if !self.waiting.is_empty() {
             self.world.sleep(PUBLISHED_WITHIN).await;
             if source.get_many(&self.waiting).await.map_err(unread)?.iter().any(Option::is_some) {

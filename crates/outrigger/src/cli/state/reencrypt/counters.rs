@@ -16,6 +16,7 @@ pub(super) async fn encrypt_all(
     let (AnyStore::Embedded(store), Some(_)) = (&open.store, &open.encryption.primary) else {
         return Ok(0);
     };
+
     let mut count = 0;
     let mut after: Option<String> = None;
     loop {
@@ -51,6 +52,7 @@ async fn encrypt(
             return Ok(true);
         }
         open.encryption.encrypt(&mut changes).map_err(|error| failed(name, "written", &error))?;
+
         let deadline = Deadline::after(&**store.space().world(), WRITE_TIMEOUT);
         match open.store.apply_with(changes, Vec::new(), vec![emptied_row], deadline).await {
             Err(ApplyError::EtagMismatch { .. }) => {}

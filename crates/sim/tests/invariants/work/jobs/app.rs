@@ -38,6 +38,7 @@ impl App {
         let _running = OnDrop(|| scheduler.update(self.node, |app| app.1 -= 1));
         scheduler.count_calls(number, 1);
         let _counted = OnDrop(|| scheduler.count_calls(number, -1));
+
         // Other traffic fills the app's concurrency limit.
         if model.chance(150) {
             let _waiting = model.ledger.busy();
@@ -48,15 +49,18 @@ impl App {
             model.ledger.seen("a call that finds the app away");
             return Err(CallFailure::Away("connection refused".to_owned()));
         }
+
         let call = (number, job.called, job.run.map_or(0, |run| run.failures));
         let spec = locked(&scheduler.state).specs[number].clone();
         let work = name(call);
         let owner = format!("job {number}");
+
         // A call that a fault has interrupted is repeated, however late.
         let time = (job.run.is_none()).then(|| format!("the time for {work}"));
         let owners = [format!("the lifetime of {owner}"), owner].into_iter().chain(time);
         let _busy = model.ledger.start(&work, &owners.collect::<Vec<_>>(), Some(self.node));
         scheduler.check(call, &spec, model.time_of(Wall(job.next_ms)));
+
         let (takes, failures) = spec.runs.get(call.1 as usize).copied().unwrap_or_default();
         let end = format!("the end of {work}");
         let fails = call.2 < failures;
@@ -67,6 +71,7 @@ impl App {
         model.sleep(takes).await;
         model.ledger.happens(&end);
         model.ledger.note(&format!("{work} ends; it fails: {fails}"));
+
         let failure = if spec.is_final { CallFailure::Final } else { CallFailure::Failed };
         model.spawn(Duration::ZERO, Arc::clone(scheduler).after(call, spec, fails));
         if fails { Err(failure("status 500".to_owned())) } else { Ok(()) }

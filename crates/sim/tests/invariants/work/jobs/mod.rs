@@ -149,6 +149,7 @@ impl Block for Scheduler {
         for name in 0..2 + model.below(4) {
             model.spawn(model.time(), Arc::clone(&scheduler).client(format!("report-{name}")));
         }
+
         if calls_max.is_none() && model.chance(50) {
             model.spawn(Duration::ZERO, Arc::clone(&scheduler).crowd());
         }
@@ -216,6 +217,7 @@ impl Scheduler {
         let model = &self.model;
         let long = 40 * SECOND;
         model.ledger.seen("a crowd of jobs");
+
         let run = model.pick(&[(long, 0), (Duration::ZERO, 1)]);
         for number in 0..=70 {
             self.servers.until_open().await;
@@ -242,6 +244,7 @@ impl Scheduler {
         let before = locked(&self.state).current.remove(name);
         let removed = before.filter(|_| overwrite || spec.is_none());
         removed.inspect(|job| ledger.excuse(&format!("job {job} is removed"), true));
+
         let what = format!("{name} becomes {spec:?}, overwrite: {overwrite}");
         let (number, new) = spec.as_ref().map(|spec| self.plan(spec)).unzip();
         let job = name.to_owned();
@@ -284,6 +287,7 @@ impl Scheduler {
             model.ledger.end(&format!("the lifetime of job {number}"), ends + EXPIRY_TOLERANCE);
             model.ledger.excuse_from(&format!("job {number} is over"), ends);
         }
+
         if spec.missed == Missed::None {
             model
                 .ledger
@@ -293,6 +297,7 @@ impl Scheduler {
                 spec.due + MISSED_AFTER,
             );
         }
+
         let pause_ms = spec.pause.as_millis() as u64;
         let new = NewJob {
             schedule: spec.every.map(|every| format!("@every {}ms", every.as_millis())),
@@ -332,6 +337,7 @@ impl Scheduler {
         let ledger = &self.model.ledger;
         let mut state = locked(&self.state);
         state.runs.entry((call.0, call.1)).or_insert((scheduled, ledger.now()));
+
         let Some(due) = state.due.get(&call).cloned() else {
             return ledger.broken(format!("{} was not due", name(call)));
         };
@@ -358,6 +364,7 @@ impl Scheduler {
                 return next;
             }
         }
+
         if (run as usize) + 1 < spec.runs.len() {
             let (scheduled, started) = locked(&self.state).runs[&(job, run)];
             let covered = if spec.missed == Missed::All { scheduled } else { started };
@@ -374,6 +381,7 @@ impl Scheduler {
         for (call, due) in &next {
             locked(&self.state).due.entry(*call).or_insert_with(|| due.clone());
         }
+
         let lives = |due: &RangeInclusive<_>| spec.ends.is_none_or(|ends| *due.end() <= ends);
         let [(next, due)] = &next[..] else { return };
         if !lives(due) {
@@ -383,11 +391,13 @@ impl Scheduler {
         let has_faults = ledger.has_faults_since(Duration::ZERO);
         let slack = if has_faults { spec.every.unwrap_or_default() } else { Duration::ZERO };
         self.expect(*next, (*due.end()).max(ledger.now()) + slack);
+
         // A crowd is there to show delays, which an earlier violation would hide.
         if spec.name.starts_with("crowd") {
             return;
         }
         self.model.sleep(ON_ITS_WAY).await;
+
         let stored = self.stored(&spec.name).await;
         let is_current = locked(&self.state).current.get(&spec.name) == Some(&call.0);
         let is_ahead = *due.start() > ledger.now() && !ledger.has_faults_since(Duration::ZERO);

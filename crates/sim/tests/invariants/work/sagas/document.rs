@@ -44,11 +44,13 @@ impl Document {
             steps: Vec::new(),
             signals: Vec::new(),
         };
+
         let mut spec = json!({ "steps": author.sequence("", 0, &mut Vec::new()) });
         if model.chance(200) {
             spec["deadline"] = author.time();
             spec["onDeadline"] = model.pick(&["report", "compensate"]).into();
         }
+
         let texts: Vec<_> =
             [document("order", &spec)].iter().chain(&author.others).map(Value::to_string).collect();
         model.ledger.note(&texts.join(" "));
@@ -106,6 +108,7 @@ impl Author<'_> {
                 if has_compensation {
                     step["compensate"] = self.action();
                 }
+
                 if model.chance(100) {
                     step["locks"] = json!({ "store": "s", "keys": "k" });
                 }

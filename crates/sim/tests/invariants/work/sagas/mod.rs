@@ -86,6 +86,7 @@ impl Orders {
             async move { workflows.start(start).await.map(drop) }
         })
         .await;
+
         let read = async || {
             engine
                 .extension(outrigger_sagas::EXTENSION)
@@ -95,6 +96,7 @@ impl Orders {
                 .unwrap()
                 .instance
         };
+
         let version = read().await.version;
         for signal in self.documents[locked(&self.versions)[&version]].signals.clone() {
             let own = Arc::clone(&self);
@@ -108,6 +110,7 @@ impl Orders {
             };
             model.spawn(model.time(), async move { own.insist("raise", raise).await });
         }
+
         if model.chance(150) {
             let own = Arc::clone(&self);
             let id = id.clone();
@@ -118,6 +121,7 @@ impl Orders {
             if instance.has_ended() {
                 return locked(&self.ended).push((id.clone(), instance));
             }
+
             let status: Status =
                 serde_json::from_str(instance.custom_status.as_deref().unwrap_or("{}")).unwrap();
             if status.needs_operator && !self.services.is_under_way(&id, &status.step) {
@@ -139,6 +143,7 @@ impl Orders {
         let document = &self.documents[locked(&self.versions)[&instance.version]];
         let is_complete = instance.failure.is_none();
         self.model.ledger.seen(if is_complete { "a complete saga" } else { "a compensated saga" });
+
         let undone = |name: &str| self.services.applied(id, &format!("{name}:undo"));
         for step in &document.steps {
             let name = &step.name;

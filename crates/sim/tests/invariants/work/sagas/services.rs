@@ -74,12 +74,14 @@ impl Services {
         let model = &self.model;
         let is_first = self.with(id, name, |it| (it.executions += 1, it.executions == 1).1);
         model.sleep(if model.chance(500) { Duration::ZERO } else { model.time() }).await;
+
         let (ending, applies) = match model.below(25) {
             0 if is_first => (Ending::Answered(REFUSED), false),
             1 if is_first && !is_event => (Ending::Interrupted, model.chance(500)),
             2 | 3 if !is_event => (Ending::NotDone, false),
             _ => (Ending::Answered(Bytes::new()), true),
         };
+
         if applies {
             let count = locked(&self.actions).values().filter(|it| it.applied.is_some()).count();
             model.ledger.note(&format!("{id} {name} is applied"));
@@ -111,6 +113,7 @@ impl Services {
                 known
             }
         };
+
         match known {
             Known::Answered(answer) if answer == REFUSED => Err(Kind::Refused),
             Known::Answered(_) => Ok(()),
@@ -140,6 +143,7 @@ impl Orders {
             repeats_interrupted: false,
             undoes: attempt.task.compensates.as_deref().map(stored),
         };
+
         let [id, key, name] = [attempt.instance, attempt.key, name].map(str::to_owned);
         let own = Arc::clone(self);
         let (sender, answer) = oneshot::channel();
@@ -153,6 +157,7 @@ impl Orders {
             }
             own.services
                 .with(&id, &name, |it| (it.under_way -= 1, it.has_failed |= result.is_err()));
+
             let _dropped = sender.send(result);
             if is_event {
                 let event = Json::from(json!({ "data": result.is_err() }));
@@ -184,6 +189,7 @@ impl Actions for Caller {
         if attempt.task.timeout_ms < model.plan.grace().as_millis() as u64 / 2 {
             services.with(attempt.instance, name, |it| it.has_failed = true);
         }
+
         Box::pin(async move {
             if let Work::Lock { .. } = attempt.task.work {
                 let keys = [LOCKED.clone()];
@@ -207,6 +213,7 @@ impl Actions for Caller {
                 }
                 _ => {}
             }
+
             let answer = self.0.deliver(&attempt, name, Duration::ZERO);
             if matches!(attempt.task.work, Work::Publish { .. }) {
                 return Ok(Json::NULL);

@@ -73,6 +73,7 @@ impl Shop {
             );
             model.sleep(before).await;
         }
+
         while Some(self.life(flow)).is_some_and(|life| life.is_live() && life.is_suspended) {
             if !self.ask(Kind::Resume, flow, model.chance(300)).await {
                 model.sleep(model.plan.lease / 4).await;
@@ -92,6 +93,7 @@ impl Shop {
         let ledger = &self.model.ledger;
         self.unavailable[app].send_modify(|unavailable| *unavailable += 1);
         self.model.sleep(lasts).await;
+
         let since = locked(&self.staff).absent_since(app);
         let since = since.filter(|since| *since + NOTICED_WITHIN < ledger.now());
         if since.is_some_and(|since| !ledger.has_faults_since(since)) {
@@ -127,6 +129,7 @@ impl Shop {
         if locked(&self.staff).absent_since(app).is_some() {
             ledger.seen("a request without a worker");
         }
+
         let at = (flow.not_before > Duration::ZERO)
             .then(|| timestamp(self.model.wall(flow.not_before).0 * 1_000));
         let start = Start { id: id.clone(), name: flow.name.clone(), at, ..Start::default() };

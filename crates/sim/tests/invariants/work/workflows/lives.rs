@@ -76,6 +76,7 @@ impl Shop {
                 if found == *known {
                     continue;
                 }
+
                 let number = |found: &Found| self.number_of(&found.instance.name);
                 let before = known.as_ref().and_then(number);
                 let after = found.as_ref().and_then(number);
@@ -101,6 +102,7 @@ impl Shop {
             flow.name,
             if is_replaced { "replaced" } else { "purged" }
         ));
+
         let purges = |kind| kind == Kind::ForcePurge || kind == Kind::Purge && !life.is_live();
         if is_replaced && flow.parent.is_some() && life.status == Some(Status::Pending) {
             // A child is shown as soon as its start is requested. If another start wins, its request waits.
@@ -110,11 +112,13 @@ impl Shop {
             locked(&self.lives)[number] = Life::default();
             return;
         }
+
         if is_replaced && !life.is_live() {
             ledger.seen("an id that is used again");
         } else if !self.is_asked(number, purges) {
             ledger.broken(format!("{} is deleted, but no request was for it", flow.name));
         }
+
         let now = Some(ledger.now());
         let after = Life { ended: life.ended.or(now), gone: now, is_replaced, ..life.clone() };
         self.record(number, &life, after);
@@ -126,6 +130,7 @@ impl Shop {
         if claimed > 0 && instance.activities.len() > claimed && self.model.chance(30) {
             self.model.spawn(Duration::ZERO, Arc::clone(self).terminate(number));
         }
+
         let ledger = &self.model.ledger;
         let flow = &self.flows[number];
         let life = self.life(number);
@@ -143,6 +148,7 @@ impl Shop {
         if life.gone.is_some() || life.ended > after.ended || life.run > after.run {
             ledger.broken(format!("{name} comes back: {life:?}, then {after:?}"));
         }
+
         let is_changed = after.status != life.status;
         let needs = match status {
             Status::Terminated if is_changed => Some(Kind::Terminate),
@@ -154,12 +160,14 @@ impl Shop {
             ledger.note(&format!("{name} is {status:?}, suspended: {}", after.is_suspended));
         }
         self.record(number, &life, after);
+
         // A forced purge terminates first.
         let causes =
             |kind| needs == Some(if kind == Kind::ForcePurge { Kind::Terminate } else { kind });
         if needs.is_some() && !self.is_asked(number, causes) {
             ledger.broken(format!("{name} is {status:?}, but no request was for it"));
         }
+
         let is_own = status == Status::Completed && instance.output.as_ref() == Some(name);
         if instance.has_ended() && !is_own && status != Status::Terminated {
             ledger.broken(format!("{name} has the wrong end: {instance:?}"));
@@ -186,6 +194,7 @@ impl Shop {
 
             after.awaits.clear();
         }
+
         for what in [name, &run] {
             ledger.excuse(&format!("{what} does not run"), !after.is_live() || after.is_suspended);
         }
@@ -198,6 +207,7 @@ impl Shop {
                 self.expect_turn(number, after.run, &first_turn, flow.not_before);
             }
         }
+
         if before.ended.is_none() && after.ended.is_some() {
             if after.status == Some(Status::Terminated) {
                 ledger.end(&run, ledger.now());

@@ -129,6 +129,7 @@ impl Block for Shop {
         let mut limits = Limits { turns: limit(70), activities: limit(200), ..Limits::default() };
         limits.activities.by_name.extend(most(500).map(|most| (LIMITED.to_owned(), most)));
         limits.activity_timeouts.insert(TIMED.to_owned(), time_limit);
+
         let shop = Arc::new(Self {
             model: Arc::clone(model),
             apps,
@@ -152,6 +153,7 @@ impl Block for Shop {
         }
         model.ledger.note(&format!("{:?}; capacity {}", shop.limits, shop.capacity));
         drop(model.judge.spawn("lives", Box::pin(Arc::clone(&shop).follow())));
+
         let most = model.pick(&[0, 3, 5]);
         for root in roots {
             model.spawn(model.time(), Arc::clone(&shop).order(root, model.below(most + 1)));
@@ -172,6 +174,7 @@ impl Block for Shop {
                 model.plan.lease,
             )
         };
+
         let apps: Vec<Workflows> = APPS[..self.apps].iter().map(open).collect();
         for (app, workflows) in apps.iter().enumerate() {
             workflows.set_limits(self.limits.clone());
@@ -184,6 +187,7 @@ impl Block for Shop {
                 host.spawn(Arc::clone(&self).staff(host.clone(), workflows.clone(), seat));
             }
         }
+
         self.servers.serve(&host, apps.clone()).await;
         join_all(apps.iter().map(|workflows| workflows.drain(model.plan.grace()))).await;
         join_all(apps.iter().map(Workflows::close)).await;
@@ -207,6 +211,7 @@ impl Block for Shop {
                     self.model.ledger.broken(format!("{what} is listed as stuck: {why:?}"));
                 }
             }
+
             if !listed.is_empty() {
                 self.model.ledger.broken(format!("listed as stuck, but ended: {listed:?}"));
             }

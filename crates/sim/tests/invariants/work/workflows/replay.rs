@@ -52,6 +52,7 @@ impl<'a> Replay<'a> {
                 _ => events.push(event),
             }
         }
+
         let recorded = history.iter().map(|event| event.event_id).collect();
         let flow = &shop.flows[number];
         let actions = Vec::new();
@@ -156,6 +157,7 @@ impl<'a> Replay<'a> {
             let excuses = shop.activity_excuses(self.number, self.step, activity);
             ledger.expect(&work, Duration::ZERO, excuses);
         }
+
         let result = self.answer(&format!("the result of {work}"), |event| match event {
             EventType::TaskCompleted(done) if done.task_scheduled_id == id => {
                 Some(Ok(done.result.clone().unwrap_or_default()))
@@ -166,6 +168,7 @@ impl<'a> Replay<'a> {
             _ => None,
         });
         let Some(result) = result else { return false };
+
         let own = if activity.fails { Err(work.clone()) } else { Ok(work.clone()) };
         let is_timed = activity.name == TIMED;
         let has_faults = ledger.has_faults_since(Duration::ZERO);
@@ -195,6 +198,7 @@ impl<'a> Replay<'a> {
         if is_new && time != NEVER {
             self.expect(&what, due);
         }
+
         let fired = self.answer(&what, |event| match event {
             EventType::TimerFired(fired) if fired.timer_id == id => fired.fire_at,
             _ => None,
@@ -217,6 +221,7 @@ impl<'a> Replay<'a> {
             excuses.extend(self.shop.app_excuses(number));
             ledger.expect(&created, Duration::ZERO, excuses);
         }
+
         let result = self.answer(&format!("the result of {}", child.name), |event| match event {
             EventType::ChildWorkflowInstanceCompleted(done) if done.task_scheduled_id == id => {
                 Some(done.result.as_ref())
@@ -227,6 +232,7 @@ impl<'a> Replay<'a> {
             _ => None,
         });
         let Some(result) = result else { return false };
+
         ledger.happens(&created);
         self.shop.check_child(number, result);
         true

@@ -97,6 +97,7 @@ impl Shop {
                     .wait_for(|unavailable| *unavailable == 0)
                     .await,
             );
+
             let worker = Worker {
                 shop: Arc::clone(&self),
                 host: host.clone(),
@@ -123,6 +124,7 @@ impl Shop {
         let lacks_new = |old: &Seat| workers().all(|seat| seat.node != old.node || seat.is_old);
         ledger
             .excuse(&format!("a process has old workers of {name} only"), workers().any(lacks_new));
+
         let most = limit.per_process.unwrap_or(usize::MAX).min(self.capacity);
         let is_full = |node| running().filter(|one| one.seat.node == node).count() >= most;
         let is_full = (0..self.model.plan.nodes).any(is_full)
@@ -173,6 +175,7 @@ impl Worker {
             });
         };
         change(if self.returns_tokens { "connects" } else { "without tokens connects" }, Vec::push);
+
         let _connected = OnDrop(|| change("leaves", |workers, seat| remove(workers, &seat)));
         let mut leaves = pin!(self.leave(stay));
         let mut cache = BTreeMap::new();
@@ -200,6 +203,7 @@ impl Worker {
                 _ => pending().await,
             }
         };
+
         let mut unavailable = self.shop.unavailable[self.seat.app].subscribe();
         tokio::select! {
             biased;
@@ -245,6 +249,7 @@ impl Worker {
             None => past.clear(),
         }
         past.extend(request.past_events);
+
         let is_check = request.new_events.len() == 1;
         let history = past.iter().cloned().chain(request.new_events);
         let history: Vec<_> =
@@ -264,6 +269,7 @@ impl Worker {
         } else {
             Replay::new(shop, number, &history).only_checking(is_check).actions()
         };
+
         let is_slow = model.chance(shop.slow_turns);
         let takes = if is_slow { model.time().min(2 * MINUTE) } else { model.plan.latency };
         let name = &flow.name;
@@ -273,6 +279,7 @@ impl Worker {
         model.ledger.note(&format!(
             "a turn of {name} on node {node}: {events} events, {count} actions, takes {takes:?}"
         ));
+
         let busy = match is_slow {
             true => model.ledger.busy_with(&shop.slow_turn(number)),
             false => model.ledger.busy(),
@@ -299,6 +306,7 @@ impl Worker {
         if seat.is_old && request.name == NEW {
             return self.refuse(work, response);
         }
+
         let found = shop.activity(&work).filter(|(.., activity)| activity.app == seat.app);
         let Some((flow, step, activity)) = found.filter(|(flow, ..)| shop.has_appeared(*flow))
         else {
@@ -309,9 +317,11 @@ impl Worker {
         let due = activity.takes.min(limit);
         let excuses = shop.activity_excuses(flow, step, &activity);
         ledger.expect(&format!("the result of {work}"), ledger.now() + due, excuses);
+
         let execution = Execution { seat, name: activity.name, flow, step };
         shop.check_limits(&execution);
         shop.update(seat.app, |staff| staff.running.push(execution.clone()));
+
         let running =
             OnDrop(move || shop.update(seat.app, |staff| remove(&mut staff.running, &execution)));
         let failure = pb::TaskFailureDetails { error_message: work.clone(), ..Default::default() };

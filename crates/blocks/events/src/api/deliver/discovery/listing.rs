@@ -48,6 +48,7 @@ pub(super) fn read(content: &[u8]) -> Result<Vec<Result<Subscription, InvalidEnt
     if content.iter().all(u8::is_ascii_whitespace) {
         return Ok(Vec::new());
     }
+
     let entries = match serde_json::from_slice(content) {
         Ok(Value::Array(entries)) => entries,
         Ok(Value::Null) => return Ok(Vec::new()),
@@ -80,6 +81,7 @@ fn subscription(entry: &Value) -> Result<Subscription, InvalidEntry> {
         let routes = routes.as_object().ok_or(InvalidEntry::NotAnObject("routes"))?;
         rules(&mut subscription, routes)?;
     }
+
     let route = text(entry, "route")?.filter(|path| !path.is_empty());
     subscription.default = subscription.default.or(route);
     subscription.dead_letter_topic =
@@ -160,6 +162,7 @@ mod tests {
             ]"#,
         )
         .unwrap();
+
         let list: Vec<_> = list.into_iter().flatten().collect();
         assert_eq!(list.len(), 5);
         assert_eq!(list[0].default.as_deref(), Some("a"));
@@ -170,6 +173,7 @@ mod tests {
             (list[2].default.as_deref(), list[2].dead_letter_topic.as_deref()),
             (Some("/c"), None)
         );
+
         let bulk = list[2].bulk.unwrap();
         assert_eq!((bulk.max_messages, bulk.max_wait), (5, Duration::from_millis(40)));
         assert_eq!((list[3].bulk, list[4].bulk.unwrap().max_messages), (None, 100));

@@ -96,6 +96,7 @@ async fn an_app_that_is_gone_or_hangs_leaves_its_group_until_it_is_back() {
         let (verdict, health) = watch::channel(Health::Healthy);
         let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, port)));
         target.ask_for_subscriptions = false;
+
         let subscriptions = super::Subscriptions::new(target);
         let files = declared(&[("orders", &route("/o"))]);
         let health = hangs.then_some(health);
@@ -106,6 +107,7 @@ async fn an_app_that_is_gone_or_hangs_leaves_its_group_until_it_is_back() {
             server.call(&fixture).await;
             verdict.send_replace(Health::Unhealthy);
         }
+
         drop(server);
         skip(&fixture, 1).await;
         group.filled.send_replace(true);

@@ -171,6 +171,7 @@ async fn serve(
                     callback.clone().call(request)
                 }
             });
+
             let connection = async move {
                 let builder = http2::Builder::new(TokioExecutor::new());
                 // Connection errors are for the client to handle.
@@ -201,6 +202,7 @@ async fn responses_of_a_grpc_app() {
             fixture.soon(app.deliver(vec![fixture.delivery(0, event(id, "order"))])).await;
         assert_eq!(verdicts.iter().map(word).collect::<Vec<_>>(), [expected], "{id}");
     }
+
     let (event, metadata) = server.events.recv().await.unwrap();
     assert_eq!(
         [
@@ -215,6 +217,7 @@ async fn responses_of_a_grpc_app() {
         ["shop", "order", "1.0", "application/json", "orders", "broker", "/orders"]
     );
     assert_eq!(event.data, r#"{"n":12345678901234567890}"#);
+
     let extensions = event.extensions.unwrap().fields;
     assert_eq!(extensions["priority"].kind, Some(prost_types::value::Kind::NumberValue(3.0)));
     let parent = metadata.get("traceparent").unwrap().to_str().unwrap();
@@ -238,6 +241,7 @@ async fn bulks_use_the_current_or_the_older_method() {
             let verdicts = fixture.soon(app.deliver(batch)).await;
             let words: Vec<_> = verdicts.iter().map(word).collect();
             assert_eq!(words, ["done", "again", "given up", "again", "given up"]);
+
             let bulk = server.bulks.recv().await.unwrap();
             assert_eq!(
                 (bulk.path.as_str(), bulk.r#type.as_str()),
@@ -254,6 +258,7 @@ async fn metadata_and_extensions_count_in_the_size_of_a_bulk() {
     let mut server = serve(&fixture, 0, Ok(Vec::new()), true).await;
     let bulk = Some(batch(0, std::time::Duration::ZERO));
     let app = fixture.grpc_app(&Subscription { bulk, ..subscription("/bulk") }, server.port);
+
     // An extension counts twice: as JSON, and as the member that gRPC has for it.
     for (extension, header) in [(0, 1_200_000), (600_000, 0)] {
         let delivery = |number| {
@@ -299,9 +304,11 @@ async fn the_app_lists_its_subscriptions() {
     let subscriptions = fixture.subscriptions(AppProtocol::Grpc, server.port);
     let files = declared(&[("orders", &route("/file")), ("other", &route("/other"))]);
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+
     let topics: Vec<_> =
         subscriptions.list().iter().map(|one| (one.topic.clone(), one.r#type)).collect();
     assert_eq!(topics, [("orders".to_owned(), 2), ("other".to_owned(), 1)]);
+
     fixture.publish("orders", [event("status-0", "x")]).await;
     let (event, _) = fixture.soon(server.events.recv()).await.unwrap();
     assert_eq!((event.id.as_str(), event.path.as_str()), ("status-0", ""));

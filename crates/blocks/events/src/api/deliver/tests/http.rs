@@ -23,11 +23,13 @@ async fn rules_pick_the_path_and_unmatched_events_are_dead_lettered() {
     let files = declared(&[("orders", rules), ("lost", &route("/lost"))]);
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     fixture.publish("orders", [event("1", "big"), event("2", "small")]).await;
+
     let mut calls = [server.call(&fixture).await, server.call(&fixture).await];
     calls.sort_by_key(Call::event_id);
     assert_eq!([calls[0].path.as_str(), calls[1].path.as_str()], ["/big", "/lost"]);
     assert_eq!(calls[1].header("dead-letter.cause"), "dropped");
     assert!(calls[1].header("dead-letter.reason").contains("no route"));
+
     subscriptions.stop(super::TIMEOUT).await;
     let text = fixture.metrics.text();
     assert!(text.contains(r#"process_status="drop",status="drop",topic="orders"} 1"#), "{text}");
@@ -85,6 +87,7 @@ async fn failures_are_retried_then_dead_lettered() {
         _ => (200, String::new()),
     })
     .await;
+
     let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let files = orders_with_dead_letters();
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
@@ -93,6 +96,7 @@ async fn failures_are_retried_then_dead_lettered() {
         assert_eq!(server.call(&fixture).await.path, "/orders");
     }
     fixture.publish("orders", [event("stubborn", "x")]).await;
+
     // Without a policy: once, and three times more.
     for _ in 0..4 {
         let call = server.call(&fixture).await;
@@ -120,6 +124,7 @@ async fn a_policy_sets_the_number_of_retries() {
     let files = orders_with_dead_letters();
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     fixture.publish("orders", [event("1", "x")]).await;
+
     let paths = [
         server.call(&fixture).await.path,
         server.call(&fixture).await.path,
@@ -147,6 +152,7 @@ async fn bulks_are_grouped_by_path_with_a_verdict_per_event() {
         (200, format!(r#"{{"statuses":[{}]}}"#, statuses.collect::<Vec<_>>().join(",")))
     })
     .await;
+
     let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let spec = "  bulkSubscribe:\n    enabled: true\n    maxMessagesCount: 4\n    maxAwaitDurationMs: 50\n  routes:\n    rules:\n    - match: event.type == 'big'\n      path: /big\n    default: /rest\n";
     fixture
@@ -158,6 +164,7 @@ async fn bulks_are_grouped_by_path_with_a_verdict_per_event() {
     fixture
         .soon(subscriptions.start(declared(&[("orders", spec)]), fixture.components(), None))
         .await;
+
     let big = server.call(&fixture).await;
     let rest = server.call(&fixture).await;
     let again = server.call(&fixture).await;
@@ -166,6 +173,7 @@ async fn bulks_are_grouped_by_path_with_a_verdict_per_event() {
         ["/big", "/rest", "/rest"]
     );
     assert_eq!(big.header("content-type"), "application/json");
+
     let bulk = big.json();
     assert_eq!(
         [&bulk["type"], &bulk["topic"], &bulk["pubsubname"]],
@@ -192,6 +200,7 @@ async fn raw_messages_arrive_in_an_envelope() {
     fixture
         .soon(subscriptions.start(declared(&[("orders", &spec)]), fixture.components(), None))
         .await;
+
     let event = server.call(&fixture).await.json();
     assert_eq!((&event["data_base64"], &event["topic"]), (&"aGk=".into(), &"orders".into()));
     assert_eq!(event["type"], "com.dapr.event.sent");
@@ -211,6 +220,7 @@ async fn a_bulk_keeps_the_order_of_a_key_across_routes_and_failures() {
         (200, format!(r#"{{"statuses":[{{"entryId":{id},"status":"{status}"}}]}}"#))
     })
     .await;
+
     let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let spec = "  bulkSubscribe: {enabled: true, maxAwaitDurationMs: 50}\n  routes: {rules: [{match: event.type == 'big', path: /big}], default: /rest}\n";
     let keyed = [("1", "x"), ("2", "big"), ("3", "x")].map(|(id, kind)| crate::NewMessage {
@@ -219,6 +229,7 @@ async fn a_bulk_keeps_the_order_of_a_key_across_routes_and_failures() {
         metadata: [("partitionKey".to_owned(), "k".to_owned())].into(),
         ..Default::default()
     });
+
     let due = outrigger_kernel::Deadline::after(&*fixture.world, super::TIMEOUT);
     fixture.embedded().publish("orders", keyed.into(), due).await.unwrap();
     fixture
@@ -240,6 +251,7 @@ async fn a_full_bulk_that_hangs_leaves_room_for_the_next() {
         .await;
     server.permits.forget_permits(usize::MAX);
     fixture.publish("orders", (0..200).map(|id| event(&id.to_string(), "x"))).await;
+
     let mut in_flight = 0;
     while in_flight < 200 {
         in_flight += server.call(&fixture).await.json()["entries"].as_array().unwrap().len();

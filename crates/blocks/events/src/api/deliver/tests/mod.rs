@@ -226,6 +226,7 @@ fn declared(entries: &[(&str, &str)]) -> Vec<resources::Subscription> {
     let text = entries.iter().map(document).collect::<Vec<_>>().join("---\n");
     let (found, issues) = resources::parse(Path::new("s.yaml"), text.as_bytes());
     assert!(issues.is_empty(), "{issues:?}");
+
     let subscription = |resource: resources::Resource| match resource.body {
         resources::Body::Subscription(one) => *one,
         other => panic!("{other:?}"),

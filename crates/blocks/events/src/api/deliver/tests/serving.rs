@@ -56,6 +56,7 @@ async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
     tokio::select! { _ = &mut starting => panic!("the app does not listen yet"), () = pause => {} }
     let waiting = not_served(&subscriptions);
     assert!(waiting.len() == 2 && waiting[0].1.contains("not yet said"), "{waiting:?}");
+
     // While it starts it returns an error, twice.
     let asked = AtomicU32::new(0);
     let mut server = HttpServer::start_on(&fixture, port, move |call| {
@@ -68,6 +69,7 @@ async fn the_app_is_asked_once_it_listens_and_wins_over_files() {
     })
     .await;
     assert!(fixture.soon(starting).await);
+
     let expected = [row("orders", "/app", "PROGRAMMATIC"), row("other", "/other", "DECLARATIVE")];
     assert_eq!(listed(&subscriptions.list()), expected);
     fixture.publish("orders", [event("1", "x")]).await;
@@ -130,15 +132,18 @@ async fn discovery_can_wait_for_a_broker_or_a_gateway() {
         .await;
         let mut target = fixture.target(Some(fixture.channel(AppProtocol::Http, server.port)));
         target.ask_without_broker = false;
+
         let subscriptions = super::Subscriptions::new(target);
         assert!(fixture.soon(subscriptions.start(Vec::new(), Arc::default(), None)).await);
         assert_eq!(asked.load(Ordering::SeqCst), 0);
+
         let has_route = || subscriptions.has_route(&outrigger_server::FoldedPath::new("/t"));
         if gets_broker {
             fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
         } else {
             assert_eq!(has_route(), None);
         }
+
         let known = async {
             while subscriptions.list().is_empty() {
                 fixture.world.sleep(Duration::from_millis(5)).await;
@@ -171,11 +176,13 @@ async fn forbidden_and_invalid_subscriptions_do_not_affect_others() {
         ),
     )
     .await;
+
     let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let mut files = declared(&[("foreign", &route("/f"))]);
     files[0].head.scopes = vec!["another-app".to_owned()];
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
     assert_eq!(listed(&subscriptions.list()), [row("good", "/g", "PROGRAMMATIC")]);
+
     let refused = not_served(&subscriptions);
     let topics: Vec<&str> = refused.iter().map(|(topic, _)| topic.as_str()).collect();
     assert_eq!(topics, ["secret", "t", "bad", "space", "nowhere", "loop", "orders/*"]);
@@ -202,6 +209,7 @@ async fn a_reload_changes_the_difference_and_drops_nothing_in_flight() {
     let paths: Vec<_> =
         listed(&subscriptions.list()).into_iter().map(|(_, path, _)| path).collect();
     assert_eq!(paths, ["/new", "/same", "/more"]);
+
     fixture.publish("orders", [event("next", "x")]).await;
     let next = server.call(&fixture).await;
     assert_eq!((next.path.as_str(), next.event_id().as_str()), ("/new", "next"));
@@ -251,6 +259,7 @@ async fn components_come_and_go() {
     assert!(listed(&subscriptions.list()).is_empty());
     fixture.soon(subscriptions.reconcile(files.clone(), fixture.components())).await;
     assert_eq!(subscriptions.list().len(), 1);
+
     let other = fixture.changed(|component| component.max_in_flight = 1);
     fixture.soon(subscriptions.reconcile(files.clone(), components(&other))).await;
     fixture.publish("orders", [event("1", "x")]).await;
@@ -276,6 +285,7 @@ async fn health_pauses_and_resumes_and_asks_again() {
         _ => (200, String::new()),
     })
     .await;
+
     let subscriptions = fixture.subscriptions(AppProtocol::Http, server.port);
     let (verdict, health) = watch::channel(Health::Unhealthy);
     fixture.soon(subscriptions.start(Vec::new(), fixture.components(), Some(health))).await;
@@ -348,12 +358,14 @@ async fn events_queued_for_the_app_are_kept_when_a_subscription_ends() {
         let under_way = server.call(&fixture).await.event_id();
         // Long enough for the other events to be queued.
         fixture.world.sleep(Duration::from_millis(100)).await;
+
         let ending = async {
             match round {
                 0 => subscriptions.stop(TIMEOUT).await,
                 _ => subscriptions.reconcile(Vec::new(), fixture.components()).await,
             }
         };
+
         let free = async {
             fixture.world.sleep(Duration::from_millis(100)).await;
             server.permits.add_permits(1);
@@ -364,6 +376,7 @@ async fn events_queued_for_the_app_are_kept_when_a_subscription_ends() {
     }
     server.permits.add_permits(1_000);
     fixture.soon(subscriptions.reconcile(files, fixture.components())).await;
+
     let mut rest = Vec::new();
     for _ in 2..20 {
         rest.push(server.call(&fixture).await.event_id());
@@ -386,6 +399,7 @@ async fn an_event_that_expires_while_it_waits_for_the_app_is_not_sent() {
             ChannelSettings { max_concurrency: Some(1), ..ChannelSettings::default() },
             fixture.world.clone(),
         );
+
         let due = Deadline::after(&*fixture.world, TIMEOUT);
         let turn = app.transport.0.turn(std::future::pending(), due).await;
         let mut batch =
@@ -397,6 +411,7 @@ async fn an_event_that_expires_while_it_waits_for_the_app_is_not_sent() {
         };
         let (verdicts, ()) = tokio::join!(biased; app.deliver(batch.into()), free);
         assert!(verdicts[0] == Verdict::Release && verdicts[1] != Verdict::Release, "{verdicts:?}");
+
         let body = String::from_utf8_lossy(&server.call(&fixture).await.content).into_owned();
         assert!(
             body.contains(r#""e2""#) && !body.contains(r#""e1""#) && server.is_quiet(),
@@ -441,6 +456,7 @@ async fn leaving_an_unreachable_app_costs_no_attempt() {
     fixture.soon(subscriptions.start(files.clone(), fixture.components(), None)).await;
     drop(server);
     fixture.publish("orders", [event("1", "x")]).await;
+
     // Long enough for the delivery to be waiting for the app.
     fixture.world.sleep(Duration::from_millis(200)).await;
     fixture.soon(subscriptions.detach()).await;
@@ -464,6 +480,7 @@ async fn a_subscription_that_ended_by_itself_is_opened_again() {
     assert_eq!(server.call(&fixture).await.path, "/file");
     let forget = fixture.component.broker.forget("orders", "app");
     fixture.soon(forget).await.unwrap();
+
     // Events published before the group is registered again may be lost; keep publishing until one arrives.
     let received = async {
         loop {

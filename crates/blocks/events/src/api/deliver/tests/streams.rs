@@ -56,6 +56,7 @@ async fn events_come_and_verdicts_settle_them() {
     assert!(judge.settle("1", 2));
     assert_eq!(next(&fixture, &mut dead).await.id, "1");
     assert!(dead_judge.settle("1", 0));
+
     fixture.publish("orders", [event("2", "x")]).await;
     assert_eq!(next(&fixture, &mut events).await.id, "2");
     assert!(judge.settle("2", 0));
@@ -66,6 +67,7 @@ async fn events_of_an_ended_stream_are_redelivered_uncounted() {
     let fixture = Fixture::with(|component| component.inbound.retry = Some(super::retry(0, "")));
     let subscriptions = Subscriptions::new(fixture.target(None));
     fixture.publish("orders", [event("1", "x")]).await;
+
     // If one of these counted as an attempt, there would be no further one.
     for half in 0..4 {
         let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
@@ -79,6 +81,7 @@ async fn events_of_an_ended_stream_are_redelivered_uncounted() {
             assert!(fixture.soon(events.next()).await.is_none());
         }
     }
+
     let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 0));
@@ -90,6 +93,7 @@ async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
     let subscriptions = Subscriptions::new(fixture.target(None));
     let (mut dead, _dead_judge) = open(&fixture, &subscriptions, opening("dead")).await;
     fixture.publish("orders", ["poison", "a", "b"].map(|id| event(id, "x"))).await;
+
     let wish = || StreamOpening { dead_letter_topic: Some("dead".to_owned()), ..opening("orders") };
     let mut handled = std::collections::BTreeSet::new();
     let mut crashes = 0;
@@ -107,6 +111,7 @@ async fn only_the_event_that_keeps_ending_its_stream_becomes_a_dead_letter() {
             crashes += 1;
         }
     };
+
     tokio::select! {
         () = app => {}
         letter = next(&fixture, &mut dead) => assert_eq!(letter.id, "poison"),
@@ -127,6 +132,7 @@ async fn an_event_that_the_route_has_not_attempted_is_not_settled_by_a_stream() 
             Box::pin(async { vec![Verdict::Release] })
         }
     }
+
     let world = fixture.target(None).world;
     let batch = vec![fixture.delivery(1, event("1", "x"))];
     assert_eq!(
@@ -145,6 +151,7 @@ async fn each_stream_of_a_topic_gets_all() {
     fixture.publish("orders", [event("1", "x")]).await;
     assert_eq!(next(&fixture, &mut first).await.id, "1");
     assert_eq!(next(&fixture, &mut second).await.id, "1");
+
     // Only the stream that asked for a retry gets the event again.
     assert!(first_judge.settle("1", 0) && second_judge.settle("1", 1));
     assert_eq!(next(&fixture, &mut second).await.id, "1");
@@ -152,6 +159,7 @@ async fn each_stream_of_a_topic_gets_all() {
     fixture.publish("orders", [event("2", "x")]).await;
     assert_eq!(next(&fixture, &mut second).await.id, "2");
     assert_eq!(next(&fixture, &mut first).await.id, "2");
+
     // An event whose stream has ended without a verdict stays, and holds up no other.
     assert!(second_judge.settle("2", 0));
     drop((first, first_judge));
@@ -174,6 +182,7 @@ async fn a_route_and_the_streams_of_its_topic_get_all() {
     let (mut early, early_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     let files = declared(&[("orders", &route("/orders"))]);
     fixture.soon(subscriptions.start(files, fixture.components(), None)).await;
+
     let (mut late, late_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     let ids: Vec<String> = (0..20).map(|number| number.to_string()).collect();
     for id in &ids {
@@ -184,6 +193,7 @@ async fn a_route_and_the_streams_of_its_topic_get_all() {
             assert!(judge.settle(id, 0));
         }
     }
+
     // Without the route the streams go on.
     fixture.soon(subscriptions.reconcile(Vec::new(), fixture.components())).await;
     fixture.publish("orders", [event("last", "x")]).await;
@@ -204,6 +214,7 @@ async fn the_successor_of_a_slow_stream_gets_what_that_has_not_answered() {
         assert!(judge.settle(id, 0));
     }
     drop(slow);
+
     let (mut successor, successor_judge) = open(&fixture, &subscriptions, opening("orders")).await;
     for _ in ids {
         next(&fixture, &mut successor).await;
@@ -259,6 +270,7 @@ async fn stopping_lets_streams_finish() {
     let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     fixture.publish("orders", [event("1", "x")]).await;
     assert_eq!(next(&fixture, &mut events).await.id, "1");
+
     let mut stopping = {
         let subscriptions = subscriptions.clone();
         Box::pin(async move { subscriptions.stop(TIMEOUT).await })
@@ -269,6 +281,7 @@ async fn stopping_lets_streams_finish() {
         () = std::future::ready(()) => {}
     }
     assert!(judge.settle("1", 0));
+
     fixture.soon(stopping).await;
     assert!(fixture.soon(events.next()).await.is_none());
     let refused =
@@ -332,6 +345,7 @@ async fn refusals() {
     assert_eq!(refuse(opening("")).await, StreamRefused::NoTopic);
     assert!(matches!(refuse(opening("secret")).await, StreamRefused::Forbidden { .. }));
     assert!(matches!(refuse(opening("orders/#")).await, StreamRefused::Invalid(_)));
+
     let loops = StreamOpening { dead_letter_topic: Some("orders".to_owned()), ..opening("orders") };
     assert!(matches!(refuse(loops).await, StreamRefused::Broker(_)));
     assert!(subscriptions.list().is_empty());
@@ -363,6 +377,7 @@ async fn the_id_of_an_event_that_has_timed_out_waits_for_its_verdict_or_ends_the
         next(&fixture, &mut events).await;
         next(&fixture, &mut events).await;
         assert!(judge.settle("1", 0));
+
         fixture
             .publish("orders", [event("1", "x").replace("shop", "other"), event("2", "x")])
             .await;

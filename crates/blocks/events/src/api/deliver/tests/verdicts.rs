@@ -28,6 +28,7 @@ async fn responses_of_an_http_app() {
         (429, "", "again"),
         (500, r#"{"status":"SUCCESS"}"#, "again"),
     ];
+
     let answer = move |call: &super::http_server::Call| {
         let place: usize = call.event_id().parse().unwrap();
         (table[place].0, table[place].1.to_owned())
@@ -39,6 +40,7 @@ async fn responses_of_an_http_app() {
         let verdicts = fixture.soon(app.deliver(vec![delivery])).await;
         assert_eq!(verdicts.iter().map(word).collect::<Vec<_>>(), [expected], "{status} {body}");
     }
+
     let text = fixture.metrics.text();
     for (outcome, times) in [("success", 5), ("retry", 4), ("drop", 2)] {
         let line = format!(
@@ -85,6 +87,7 @@ async fn request_body_and_headers() {
     delivery.metadata.insert("dead-letter.reason".to_owned(), "too bad".to_owned());
     delivery.metadata.insert("content-type".to_owned(), "text/evil".to_owned());
     app.deliver(vec![delivery]).await;
+
     let call = server.call(&fixture).await;
     assert_eq!(
         (call.path.as_str(), call.content.as_ref()),
@@ -93,6 +96,7 @@ async fn request_body_and_headers() {
     assert_eq!(call.header("content-type"), "application/cloudevents+json");
     assert_eq!(call.header("dead-letter.reason"), "too bad");
     assert_eq!((call.header("pubsubname"), call.header("tracestate")), ("broker", "a=b"));
+
     let parent = call.header("traceparent");
     assert!(parent.starts_with(&super::PARENT[..36]) && parent != super::PARENT, "{parent}");
     let spans = fixture.spans.0.lock();
@@ -124,6 +128,7 @@ async fn an_unreachable_app_costs_no_attempt() {
         async move { app.deliver(vec![delivery]).await }
     };
     let mut waiting = Box::pin(waiting);
+
     // It has been refused at least once by the time this is over.
     let pause = fixture.world.sleep(Duration::from_millis(100));
     tokio::select! {
@@ -144,6 +149,7 @@ async fn the_breaker_opens_after_repeated_failures() {
             ..BreakerSettings::default()
         });
     });
+
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
     let answer = move |_: &super::http_server::Call| {
@@ -157,6 +163,7 @@ async fn the_breaker_opens_after_repeated_failures() {
         assert_eq!(word(&fixture.soon(app.deliver(one())).await[0]), "again");
     }
     let opened = fixture.world.mono();
+
     // A delivery with a near deadline fails without a request to the app.
     let mut hasty = one();
     hasty[0].deadline = Deadline::after(&*fixture.world, PAUSE / 6);
@@ -166,11 +173,13 @@ async fn the_breaker_opens_after_repeated_failures() {
         "{verdicts:?}"
     );
     assert_eq!(asked.load(Ordering::SeqCst), 2);
+
     // The others are sent once the breaker admits them: one probe first, the rest after it succeeded.
     let verdicts =
         fixture.soon(async { tokio::join!(app.deliver(one()), app.deliver(one())) }).await;
     assert_eq!((word(&verdicts.0[0]), word(&verdicts.1[0])), ("done", "done"));
     assert!(fixture.world.mono().since(opened) >= PAUSE - PAUSE / 10);
+
     let text = fixture.metrics.text();
     let line = |metric: &str, state: &str, count: usize| {
         let line = format!(

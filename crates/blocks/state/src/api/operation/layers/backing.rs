@@ -30,6 +30,7 @@ impl Layer for Backing {
             let fault = Fault::new(&codes::STATE_NO_TRANSACTIONS, message);
             return Err(fault.about("state", name, false));
         }
+
         let operation = kind.name;
         let shard = store.shard_policy(changes.iter().map(Change::key));
         let once = store.component.outbound.is_idle();
@@ -48,6 +49,7 @@ impl Layer for Backing {
                     mark.before_write(deadline).await?;
                 }
                 attempts.begin();
+
                 let result = match backend {
                     AnyStore::Embedded(backend) if !guard.is_empty() => {
                         let conditions = (fences, guard.clone());
@@ -66,6 +68,7 @@ impl Layer for Backing {
                 result
             }
         };
+
         let result = store.run(operation, shard, deadline, apply_class, applying).await;
         let revision = store.written(kind, result).map_err(|fault| attempts.overall(fault))?;
         store.revision.store(revision, Ordering::Relaxed);

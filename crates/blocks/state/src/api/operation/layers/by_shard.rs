@@ -47,6 +47,7 @@ impl<L: Layer> ByShard<L> {
             indexes.push(index);
             keys.push(key.clone());
         }
+
         let reads = Vec::from_iter(
             groups.values().map(|(_, keys)| self.0.read(store, Read { keys, ..read })),
         );
@@ -62,6 +63,7 @@ impl<L: Layer> ByShard<L> {
                 Err(fault) => indexes.into_iter().for_each(|index| all[index] = Err(fault.clone())),
             }
         }
+
         let bytes: usize = all.iter().flatten().flatten().map(|item| item.data.len()).sum();
         if keys.len() > 1 && bytes > ANSWER_BYTES_MAX {
             return read.result(store, Ok(Err(GetError::AnswerTooLarge)));

@@ -22,6 +22,7 @@ impl<L: Layer> Layer for Cached<L> {
             return Ok(items.into_iter().map(Ok).collect());
         }
         if is_bypassed || !cache.is_trusted() { &metrics.bypasses } else { &metrics.misses }.add(1);
+
         // The cache loads from the store itself, since one load serves many requests.
         let reading = |_| async {
             let items = if is_bypassed {
@@ -31,6 +32,7 @@ impl<L: Layer> Layer for Cached<L> {
             };
             Ok((items?, 0))
         };
+
         let shard = store.shard_policy(read.keys.iter().map(String::as_str));
         let found =
             Box::pin(store.run(read.operation(), shard, read.deadline, read_class, reading));
@@ -46,6 +48,7 @@ impl<L: Layer> Layer for Cached<L> {
         if !store.writes_back() {
             return Box::pin(self.write_through(store, cache, commit)).await;
         }
+
         if !is_plain(&commit) {
             let message = format!(
                 "{} writes back, so it has no transactions, etags, first-write or fences: set its writes to through",
@@ -79,6 +82,7 @@ impl<L: Layer> Cached<L> {
             store.written(kind, Ok(flushed))?.end(false).await;
             return Ok(());
         }
+
         let writing = cache.write_through(keys, deadline).await;
         let writing = store.written(kind, Ok(writing.map_err(Into::into)))?;
         let is_atomic =

@@ -44,6 +44,7 @@ impl StateStore<'_> {
             );
             return Err(Fault::new(&codes::STATE_DECRYPT, message));
         }
+
         stored.map(|item| encryption.decrypt(item)).transpose().map_err(|error| {
             let message = format!("could not get {key} from state store {name}: {error}");
             Fault::new(&codes::STATE_DECRYPT, message)

@@ -42,6 +42,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
                 let keys = commit.changes.iter().map(Change::key).collect();
                 commit.guard.absent = pass(store, keys, commit.deadline).await?.absent_marks;
             }
+
             let Err(fault) = self.0.write(store, commit).await else { return Ok(()) };
             // A request whose idempotency key another has taken gets the same code.
             let is_marked = fault.code() == codes::STATE_PENDING.code

@@ -39,11 +39,13 @@ pub(crate) async fn follow(
             return Ok(signal.exit().into());
         }
     };
+
     let batch = ended.map_err(|failure| match failure.exit() {
         Exit::NotFound => failure,
         _ => failure.help(how_to_follow(id, client_args)),
     })?;
     note_each(&batch.errors);
+
     let ending = match (batch.state, &batch.reason) {
         (BatchState::Completed, _) => String::new(),
         (_, Some(reason)) => format!("; cancelled, since {reason}"),
@@ -121,6 +123,7 @@ async fn until_ended(
                 if std::mem::replace(&mut counted_before, counted) != counted {
                     moved_at = answered_at;
                 }
+
                 let more = if batch.is_total_complete { "" } else { "+" };
                 let text = if answered_at.since(moved_at) < STANDSTILL {
                     format!("{} of {}{more}", counts(&batch), batch.total)

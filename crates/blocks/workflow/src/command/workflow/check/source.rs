@@ -100,6 +100,7 @@ impl<'a> Source<'a> {
         if self.is_exhausted {
             return Ok(None);
         }
+
         let CheckArgs { name, every_instance, client_args, .. } = self.args;
         let mut paths =
             Paths::new(if *every_instance { Grouping::EveryInstance } else { Grouping::ByPath });
@@ -113,6 +114,7 @@ impl<'a> Source<'a> {
                         after: after.take().into(),
                         ..PathsQuery::default()
                     };
+
                     let client = client.within(client_args.runtime.port.timeout);
                     let call = ListWorkflowPaths::call(&client, []).query(&query);
                     let page = call.send("the open instances").await?;
@@ -158,6 +160,7 @@ impl<'a> Export<'a> {
         if line.is_empty() {
             return Ok(true);
         }
+
         let exported: Exported =
             serde_json::from_str(line).map_err(|error| unreadable(&place, error))?;
         let is_open = OPEN_STATUSES.contains(&exported.runtime_status.as_str());
@@ -166,6 +169,7 @@ impl<'a> Export<'a> {
         if exported.is_saga || !(is_open || may_be_retried) {
             return Ok(true);
         }
+
         let why =
             "the instance has no recording, which only a runtime of release 0.5 or later exports";
         let recording = exported.recording.ok_or_else(|| unreadable(&place, why))?;

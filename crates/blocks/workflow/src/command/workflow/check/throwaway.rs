@@ -107,11 +107,13 @@ impl Throwaway {
         for path in &args.resources_path {
             command.arg("--resources-path").arg(path);
         }
+
         command.arg("--").args(&args.command).envs([BODY_SIZE]);
         for name in TOKEN_VARIABLES.iter().chain(&ADMIN_TOKEN_VARIABLES) {
             command.env_remove(name);
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
         let mut child = command.spawn().map_err(not_started)?;
         let world: Arc<dyn World> = Arc::clone(&context.world) as _;
         let output = Lines::default();
@@ -123,6 +125,7 @@ impl Throwaway {
             drop(world.spawn("checked code", Box::pin(stderr)));
         }
         drop(sender);
+
         // The runtime ends by itself if the code does not start in time.
         let Some(port) = ready.recv().await else {
             drop(child.wait().await);
