@@ -93,11 +93,16 @@ impl Ledger<'_> {
     /// Reads all tables into one setup.
     ///
     /// # Errors
-    /// If the history or the store of actors cannot be read.
+    /// If the history or the store of actors cannot be read, or outside a pod the records.
     pub async fn read(&self) -> Result<Remembered, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(Remembered::default()) };
         // A missing record hides no work, so records that cannot be read keep no pod out.
-        let records = async { Ok(self.ask(self.records(space)).await.unwrap_or_default()) };
+        let records = async {
+            match self.ask(self.records(space)).await {
+                Err(_) if self.0.is_pod => Ok(BTreeMap::new()),
+                records => records,
+            }
+        };
         let (records, history, actor_store) =
             try_join3(records, self.history(), self.actor_store()).await?;
         let replaced_defaults = history.replaced_defaults.into_iter().collect();

@@ -115,6 +115,7 @@ mod state;
 mod throttle;
 mod timeout;
 mod timer;
+mod unwind_safety;
 mod watch;
 
 pub use attempts::{After, Attempts, RETRY_DELAY_MIN, Rules, TRIED_MAX, Tried};

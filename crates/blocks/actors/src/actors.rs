@@ -43,6 +43,7 @@ impl Actors {
     ) -> Self {
         let shared = Arc::new(Shared {
             space,
+            namespace: app.namespace().to_owned(),
             app: app.into(),
             member,
             lease,

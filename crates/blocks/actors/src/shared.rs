@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) space: Space,
-
+    pub(crate) namespace: String,
     pub(crate) app: StorageName,
     /// The name of this host in the groups.
     pub(crate) member: String,
@@ -40,7 +40,7 @@ impl Shared {
 
     /// The name under which a type is stored.
     pub(crate) fn stored(&self, actor_type: &str) -> String {
-        AppName::new(self.app.name().namespace(), actor_type).storage_name()
+        AppName::new(&self.namespace, actor_type).storage_name()
     }
 
     pub(crate) fn slots(&self, actor_type: &str) -> Slots {

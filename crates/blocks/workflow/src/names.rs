@@ -7,7 +7,7 @@ use outrigger_proto::workflows::TaskRouter;
 use std::{cmp::Ordering, fmt, ops::Deref, sync::Arc};
 use uuid::Builder;
 
-/// Stands between the names of an app and of an extension. No app's name has it.
+/// Stands between the names of an app and of an extension. No app's id has it, but a namespace may.
 const SEPARATOR: char = ':';
 
 /// The name under which the instances of one engine are stored.
@@ -37,10 +37,11 @@ impl EngineName {
     /// Takes a name from a stored key, a record or an event.
     pub(crate) fn from_text(text: impl Into<String>) -> Self {
         let text = text.into();
-        let Some(end_of_app) = text.find(SEPARATOR) else {
+        let start_of_id = text.rfind('/').unwrap_or_default();
+        let Some(length_of_id) = text[start_of_id..].find(SEPARATOR) else {
             return Self::of_code(StorageName::from_text(text));
         };
-        let app = StorageName::from_text(&text[..end_of_app]);
+        let app = StorageName::from_text(&text[..start_of_id + length_of_id]);
         Self { app, with_extension: Some(Arc::new(text)) }
     }
 
@@ -188,9 +189,13 @@ fn ids_resolve_in_the_callers_namespace_only() {
 #[cfg(test)]
 #[test]
 fn the_name_of_an_engine_is_stored_as_its_text() {
-    for (text, app) in
-        [("shop", "shop"), ("live/shop", "live/shop"), ("live/shop:sagas", "live/shop")]
-    {
+    for (text, app) in [
+        ("shop", "shop"),
+        ("live/shop", "live/shop"),
+        ("live/shop:sagas", "live/shop"),
+        ("eu:live/shop", "eu:live/shop"),
+        ("eu:live/shop:sagas", "eu:live/shop"),
+    ] {
         let name = EngineName::from_text(text);
         assert_eq!([name.as_str(), name.app().as_str()], [text, app]);
 
