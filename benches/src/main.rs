@@ -20,6 +20,7 @@
 
 mod bare;
 mod check;
+mod counts;
 mod etcd;
 mod etcd_locks;
 mod field;
@@ -124,6 +125,7 @@ fn main() -> Result<()> {
         Some("load") => measure::commits::alone(&arguments[1..]),
         Some("pool") => measure::connectors::alone(&arguments[1..]),
         Some("flow" | "saga") => measure::workflows::alone(&arguments),
+        Some("counts") => counts::run(&arguments[1..]),
         Some("--check") => check::run(),
         Some("--list") => {
             for (name, _) in MEASURES {

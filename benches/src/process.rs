@@ -136,6 +136,10 @@ impl Server {
         bail!("not ready in time: {}", self.log())
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }

@@ -40,17 +40,7 @@ impl WorkflowApp {
         let grpc = port()?;
         let (server, _) = outrigger_on(grpc, binary, home.path(), &["--app-id", "flows"])?;
         let address = format!("http://127.0.0.1:{grpc}");
-        let (fired, lateness) = mpsc::channel();
-        let mut worker = TaskHubGrpcWorker::new(&address);
-        let registry = worker.registry_mut();
-        registry.add_named_orchestrator("steps", steps);
-        registry.add_named_orchestrator("parent", parent);
-        registry.add_named_orchestrator("empty", |_| async { Ok(None) });
-        registry.add_named_orchestrator("timers", move |context| timers(context, fired.clone()));
-        registry.add_named_activity("add", |_, input| async move {
-            Ok(Some((number(input)? + 1).to_string()))
-        });
-        drop(runtime.spawn(async move { worker.start(Default::default()).await }));
+        let lateness = connect_worker(&runtime, &address);
         let channel = runtime.block_on(Channel::from_shared(address)?.connect())?;
         let app = Self { runtime, server, lateness, channel, _home: home };
         // Waits until the worker is connected.
@@ -80,6 +70,22 @@ impl WorkflowApp {
         let took = self.runtime.block_on(try_join_all((0..at_once).map(client)))?;
         Ok(Sample::new(took.concat(), begun.elapsed().as_secs_f64()))
     }
+}
+
+/// Starts a worker for the runtime at `address`. Returns what becomes [`WorkflowApp::lateness`].
+pub(crate) fn connect_worker(runtime: &Runtime, address: &str) -> Receiver<i64> {
+    let (fired, lateness) = mpsc::channel();
+    let mut worker = TaskHubGrpcWorker::new(address);
+    let registry = worker.registry_mut();
+    registry.add_named_orchestrator("steps", steps);
+    registry.add_named_orchestrator("parent", parent);
+    registry.add_named_orchestrator("empty", |_| async { Ok(None) });
+    registry.add_named_orchestrator("timers", move |context| timers(context, fired.clone()));
+    registry.add_named_activity("add", |_, input| async move {
+        Ok(Some((number(input)? + 1).to_string()))
+    });
+    drop(runtime.spawn(async move { worker.start(Default::default()).await }));
+    lateness
 }
 
 /// Runs a workflow to its end and checks its output; returns how long that took.

@@ -12,6 +12,9 @@ const CLOSING: &str = "<!-- /results -->";
 /// The measurement that is a program of its own.
 const POLICIES: &str = "policies";
 
+/// The measurement of instructions and allocations, which has its own arguments.
+const COUNTS: &str = "counts";
+
 /// The measurement that needs Restate and Temporal.
 const WORKFLOWS: &str = "workflows";
 /// The measurements that start a NATS server.
@@ -19,6 +22,11 @@ const WITH_NATS: [&str; 2] = ["connectors", "events"];
 
 /// Measures what is named, or everything.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
+    if let [name, rest @ ..] = arguments
+        && name == COUNTS
+    {
+        return counts(rest);
+    }
     if arguments.iter().any(|argument| argument == "--check") {
         return check();
     }
@@ -118,6 +126,14 @@ fn policies() -> Result<Vec<String>> {
 pub(crate) fn check() -> Result<()> {
     shell::run(&mut build())?;
     shell::run(&mut bench_command(&["--check"])?)
+}
+
+/// Counts the instructions and allocations of each kind of request.
+pub(crate) fn counts<S: AsRef<OsStr>>(arguments: &[S]) -> Result<()> {
+    tools::debian(&tools::absent(&[("valgrind", "valgrind")]))?;
+    // Allocations are found by the names of functions.
+    shell::run(build().args(["--config", "profile.release.package.outrigger.strip='none'"]))?;
+    shell::run(bench_command(&[COUNTS])?.args(arguments))
 }
 
 /// The command that builds the binary and the benchmarks as they are released.

@@ -51,6 +51,11 @@ const PARTS: &[Part] = &[
         run: figures,
     },
     Part {
+        name: "counts",
+        about: "no kind of request needs over 3 % more instructions or allocations",
+        run: counts,
+    },
+    Part {
         name: "release",
         about: "all end-to-end tests, the slow ones too, on the release build",
         run: release,
@@ -176,6 +181,11 @@ fn alert_rules() -> Result<Tally> {
 fn figures() -> Result<Tally> {
     bench::check()?;
     checked::without_warnings(&mut checked::cargo(&["check", "--package", "policy-benches"]))?;
+    Ok(Tally::of_passed())
+}
+
+fn counts() -> Result<Tally> {
+    bench::counts(&["--check"])?;
     Ok(Tally::of_passed())
 }
 
