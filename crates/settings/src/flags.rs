@@ -14,9 +14,24 @@ use std::path::{Path, PathBuf};
 
 /// The settings given as flags.
 #[derive(Clone, Debug, Default)]
-pub struct Flags(Vec<(&'static Setting, Vec<String>)>);
+pub struct Flags {
+    given: Vec<(&'static Setting, Vec<String>)>,
+    /// What [`Flags::read_ahead`] has read.
+    merged: Option<(Layers, Option<PathBuf>)>,
+}
 
 impl Flags {
+    /// [`Flags::layers`], for a setting that is needed before the command runs. The command then gets the same layers, since
+    /// the file may be a pipe. `None` after a failure, which the command finds again and reports.
+    pub fn read_ahead(
+        &mut self,
+        file: Option<&Path>,
+        environment: &Environment,
+    ) -> Option<&Layers> {
+        let merged = self.layers(file, environment).ok()?;
+        Some(&self.merged.insert(merged).0)
+    }
+
     /// [`Flags::layers`] with the settings file and the environment of a command.
     pub fn layers_in(&self, context: &Context) -> Result<(Layers, Option<PathBuf>), Failure> {
         self.layers(context.settings.as_deref(), &context.environment)
@@ -31,10 +46,14 @@ impl Flags {
         file: Option<&Path>,
         environment: &Environment,
     ) -> Result<(Layers, Option<PathBuf>), Failure> {
+        if let Some(merged) = &self.merged {
+            return Ok(merged.clone());
+        }
+
         let mut layers = Layers::default();
         let file = read_file(&mut layers, file, environment)?;
         read_environment(&mut layers, environment)?;
-        for (setting, values) in &self.0 {
+        for (setting, values) in &self.given {
             let origin = Origin::Flag(setting.flag.to_owned());
             layers.set(setting, values.clone(), origin)?;
         }
@@ -58,7 +77,7 @@ impl FromArgMatches for Flags {
             let values = on_line.then(|| matches.get_many::<String>(setting.key))??;
             Some((setting, values.cloned().collect()))
         });
-        Ok(Self(given.collect()))
+        Ok(Self { given: given.collect(), merged: None })
     }
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> ClapResult<()> {
         *self = Self::from_arg_matches(matches)?;

@@ -73,7 +73,12 @@ impl Setting {
         match self.value_type {
             ValueType::Text | ValueType::Path | ValueType::List => Ok(()),
             ValueType::Switch => spellings::switch(text).map(drop).map_err(|_| Expected::Switch),
-            ValueType::Number => number(text).map(drop),
+            ValueType::Number => {
+                let value = number(text)?;
+                let Some((least, most)) = self.bounds else { return Ok(()) };
+                let within = number(least)? <= value && value <= number(most)?;
+                if within { Ok(()) } else { Err(Expected::Between { least, most }) }
+            }
             ValueType::Bytes if text.trim().starts_with('-') => Err(Expected::Size),
             ValueType::Bytes => spellings::size(text).map(drop).map_err(|_| Expected::Size),
             ValueType::Port => match number(text)? {

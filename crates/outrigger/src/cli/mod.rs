@@ -42,6 +42,7 @@ mod state;
 mod stop;
 mod store;
 mod test_runtime;
+mod threads;
 mod topic;
 mod version;
 
@@ -53,14 +54,17 @@ use outrigger_command::{
     output, supervise,
 };
 use outrigger_kernel::TokioWorld;
+use outrigger_settings::Layers;
 use outrigger_testkit::simulate;
 use std::{
     ffi::OsString,
     future::{Future, ready},
+    path::Path,
     path::PathBuf,
     pin::Pin,
     process::ExitCode,
 };
+use threads::Role;
 
 /// Calls, state, events and locks for your services over the Dapr API, from one binary.
 #[derive(Debug, Parser)]
@@ -180,30 +184,26 @@ fn parse(arguments: Vec<OsString>, commit: Option<&str>) -> Result<CommandLine, 
     CommandLine::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
 }
 
-/// Runs a command on a new tokio runtime. Servers get two to four threads, which keeps an idle process small and still
-/// loads a laptop; short-lived commands run on the current thread. So does a test runtime, which must know when no task runs.
+/// Runs a command on a new tokio runtime. Short-lived commands run on the current thread. So does a test runtime, which must know
+/// when no task runs.
 fn run(
-    CommandLine { global, subcommand }: CommandLine,
+    CommandLine { global, mut subcommand }: CommandLine,
     name: ProgramName,
     shown: String,
     commit: Option<&'static str>,
 ) -> Outcome {
-    let mut builder = match subcommand {
-        CliCommand::Run(_)
-        | CliCommand::Sidecar(_)
-        | CliCommand::Gateway(_)
-        | CliCommand::Demo(_) => server_runtime(),
-        #[cfg(feature = "controller")]
-        CliCommand::Controller(_) => server_runtime(),
-        _ => tokio::runtime::Builder::new_current_thread(),
-    };
+    let environment = outrigger_credentials::pod::with_admin_token(Environment::of_process());
+    let mut builder =
+        match server_threads(&mut subcommand, global.settings.as_deref(), &environment) {
+            Some(threads) => server_runtime(threads),
+            None => tokio::runtime::Builder::new_current_thread(),
+        };
 
     let runtime = builder
         .enable_all()
         .build()
         .map_err(|error| Failure::internal("the runtime could not start").why(error))?;
     let outcome = runtime.block_on(async {
-        let environment = outrigger_credentials::pod::with_admin_token(Environment::of_process());
         let world = TokioWorld::with_uptime(outrigger_platform::uptime_ns);
         let settings = global.settings;
         let store_in_folder = folder::store;
@@ -220,11 +220,32 @@ fn run(
     outcome
 }
 
-fn server_runtime() -> tokio::runtime::Builder {
+/// The threads of a long-running command; `None` for any other.
+fn server_threads(
+    subcommand: &mut CliCommand,
+    settings: Option<&Path>,
+    environment: &Environment,
+) -> Option<usize> {
+    let unset = Layers::default();
+    let (flags, role) = match subcommand {
+        CliCommand::Run(args) => (Some(&mut args.flags), None),
+        CliCommand::Sidecar(args) => (Some(&mut args.flags), None),
+        CliCommand::Gateway(args) => (Some(&mut args.flags), Some(Role::Server)),
+        CliCommand::Demo(_) => (None, Some(Role::BesideApps)),
+        #[cfg(feature = "controller")]
+        CliCommand::Controller(_) => (None, Some(Role::BesideApps)),
+        _ => return None,
+    };
+
+    let layers = flags.and_then(|flags| flags.read_ahead(settings, environment)).unwrap_or(&unset);
+    let role = role.unwrap_or_else(|| Role::of_runtime(layers, environment));
+    Some(threads::count(layers, role, threads::cores()))
+}
+
+fn server_runtime(threads: usize) -> tokio::runtime::Builder {
     supervise::raise_open_files();
-    let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(cores.clamp(2, 4)).thread_name("outrigger");
+    builder.worker_threads(threads).thread_name("outrigger");
     builder
 }
 

@@ -19,7 +19,7 @@ use std::{process::ExitCode, sync::Arc};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct GatewayArgs {
     #[command(flatten)]
-    flags: Flags,
+    pub(super) flags: Flags,
 }
 
 /// List the routes of a gateway, and explain which of them a request gets.

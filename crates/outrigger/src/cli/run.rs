@@ -23,7 +23,7 @@ pub(super) struct RunArgs {
     #[arg(long)]
     restart: bool,
     #[command(flatten)]
-    flags: Flags,
+    pub(super) flags: Flags,
     /// The app's command line.
     #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,

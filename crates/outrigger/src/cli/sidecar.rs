@@ -15,7 +15,7 @@ use std::{process::ExitCode, sync::Arc};
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SidecarArgs {
     #[command(flatten)]
-    flags: Flags,
+    pub(super) flags: Flags,
     /// Print the version and end.
     #[arg(long)]
     version: bool,
