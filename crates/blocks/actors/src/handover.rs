@@ -13,7 +13,7 @@ use crate::{
     tables::{CLAIMS, Claim},
     tenure::{Ownership, Tenure},
     timers::MARKER_ID,
-    turn::Wait,
+    turn::{Departure, Wait},
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -134,10 +134,8 @@ impl ActorType {
     }
 
     async fn retire(self: &Arc<Self>, id: &str, tenure: &Arc<Tenure>) {
-        let Ok(turn) = self
-            .visit(id)
-            .enter(Arc::clone(tenure), ("its deactivation".to_owned(), ""), Wait::Always)
-            .await
+        let Ok(turn) =
+            self.visit(id).enter_for_deactivation(Arc::clone(tenure), Wait::Always).await
         else {
             return;
         };
@@ -145,7 +143,7 @@ impl ActorType {
         if turn.visit.with(|actor| actor.tenure.take_if(|held| Arc::ptr_eq(held, tenure)).is_some())
             && turn.is_confirmed()
         {
-            Box::pin(turn.deactivate(true)).await;
+            Box::pin(turn.deactivate(Departure::Moving)).await;
         }
     }
 

@@ -6,7 +6,7 @@ use crate::{
     stay::{Hosting, TypeSettings},
     table::{Actor, ActorType},
     tables::{ACTIVATIONS, INSTANCES, Nothing, SLOTS, Seen, TYPES},
-    turn::Wait,
+    turn::{Departure, Wait},
 };
 use futures_util::{StreamExt, future::join_all, stream};
 use outrigger_kernel::{Deadline, Wall, within};
@@ -31,6 +31,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(4);
 const NOTED_EVERY: Duration = Duration::from_secs(3_600);
 /// For how long its activations are kept after that.
 const ACTIVATIONS_KEPT: Duration = Duration::from_secs(86_400);
+/// The most instances whose activations are deleted in one commit.
+const FORGOTTEN_AT_ONCE: usize = 100;
 
 impl Actors {
     /// Hosts the actors of `types` until `stop`, which is also cancelled when the app turns out to be unavailable. `instance` names the
@@ -56,17 +58,18 @@ impl Actors {
     ) {
         let shared = &self.shared;
         let instance = format!("{} {instance}", self.shared.app);
+        // The app may have restarted, so each actor is confirmed again before its next turn.
         shared.app_generation.fetch_add(1, Relaxed);
 
-        let hosting = |(name, settings): (String, TypeSettings)| {
-            let of = Arc::clone(
+        let begin_hosting = |(name, settings): (String, TypeSettings)| {
+            let actor_type = Arc::clone(
                 self.types
                     .lock()
                     .entry(name)
                     .or_insert_with_key(|name| ActorType::new(shared, name)),
             );
             if let Some(standby) = &self.standby {
-                of.slots.follow_standby(standby.clone());
+                actor_type.slots.follow_standby(standby.clone());
             }
 
             let app = Arc::clone(&app);
@@ -74,7 +77,7 @@ impl Actors {
             let stop = stop.clone();
             let firing = Arc::new(Semaphore::new(FIRING_MAX));
             (
-                of,
+                actor_type,
                 Arc::new(Hosting {
                     app,
                     instance,
@@ -85,14 +88,15 @@ impl Actors {
                 }),
             )
         };
-        let hostings: Vec<_> = types.into_iter().map(hosting).collect();
+        let hostings: Vec<_> = types.into_iter().map(begin_hosting).collect();
         self.hostings.lock().clone_from(&hostings);
 
+        // Before it takes a slot, this host must know which actors the app still has in memory.
         let is_new = self.is_app_new.load(Relaxed);
         let prepare = || async {
             self.note_instance(&instance).await?;
-            for (of, _) in &hostings {
-                of.recall(&instance, is_new).await?;
+            for (actor_type, _) in &hostings {
+                actor_type.register_and_load_activations(&instance, is_new).await?;
             }
             Ok::<_, StoreFault>(())
         };
@@ -102,21 +106,28 @@ impl Actors {
             until_done(shared.world(), "actors", prepare).await;
         };
         if stop.run_until_cancelled(Box::pin(preparing)).await.is_some() {
-            self.is_app_new.fetch_and(!is_new, Relaxed);
-            let noting = async {
+            // Cleared only if this preparation has acted on it. An app that has ended meanwhile is left to the next one.
+            if is_new {
+                self.is_app_new.store(false, Relaxed);
+            }
+
+            let renewing = async {
                 loop {
                     shared.world().sleep(NOTED_EVERY).await;
                     until_done(shared.world(), "actors", || self.note_instance(&instance)).await;
                 }
             };
 
-            let members: Vec<_> =
-                hostings.iter().map(|(of, hosting)| of.be_member(hosting)).collect();
+            let members: Vec<_> = hostings
+                .iter()
+                .map(|(actor_type, hosting)| actor_type.be_member(hosting))
+                .collect();
+            // The other two never end by themselves.
             tokio::select! {
                 biased;
                 _ = join_all(members) => {}
-                _ = join_all(hostings.iter().map(|(of, _)| of.slots.show_standby())) => {}
-                () = Box::pin(noting) => {}
+                _ = join_all(hostings.iter().map(|(actor_type, _)| actor_type.slots.show_standby())) => {}
+                () = Box::pin(renewing) => {}
             }
         }
         self.hostings.lock().clear();
@@ -133,11 +144,11 @@ impl Actors {
         let ended = CancellationToken::new();
         let stopped = world.mono();
         let hosted = self.types.lock().clone();
-        let has_turn = |of: &Arc<ActorType>| {
+        let has_turn = |actor_type: &Arc<ActorType>| {
             let open = |_: &Arc<str>, actor: &Actor| {
                 actor.turn().filter(|turn| !turn.is_late && turn.since <= stopped).map(drop)
             };
-            (0..SLOTS).any(|slot| !of.select(slot, open).is_empty())
+            (0..SLOTS).any(|slot| !actor_type.select(slot, open).is_empty())
         };
 
         let ending = async {
@@ -147,13 +158,13 @@ impl Actors {
             ended.cancel();
         };
 
-        let hosting = async {
+        let hosting_again = async {
             if ended.run_until_cancelled(self.missed.notified()).await.is_some() {
                 self.shared.is_finishing.store(true, Relaxed);
                 Box::pin(self.host(app, types, ended.clone())).await;
             }
         };
-        tokio::join!(biased; ending, hosting);
+        tokio::join!(biased; ending, hosting_again);
         self.has_left.store(true, Relaxed);
     }
 
@@ -183,7 +194,7 @@ impl Actors {
         });
 
         let body = async |tx: Tx| {
-            for row in gone.iter().take(100) {
+            for row in gone.iter().take(FORGOTTEN_AT_ONCE) {
                 if tx
                     .get_raw(&row.stored_key)
                     .await?
@@ -208,7 +219,11 @@ impl Actors {
 
 impl ActorType {
     /// Stores that the app hosts this type, and learns which actors `instance` may have in memory: none if it `is_new`.
-    async fn recall(self: &Arc<Self>, instance: &str, is_new: bool) -> Result<(), StoreFault> {
+    async fn register_and_load_activations(
+        self: &Arc<Self>,
+        instance: &str,
+        is_new: bool,
+    ) -> Result<(), StoreFault> {
         let space = &self.shared.space;
         let range = ACTIVATIONS.range(&(instance.to_owned(), self.stored.clone()));
         let key = TYPES.key(&(self.shared.app.clone(), self.stored.clone()));
@@ -228,7 +243,8 @@ impl ActorType {
         while let Some(row) = rows.next().await?
             && !Bug::ForgetActivations.is_planted()
         {
-            self.visit(&row.key.2).with(|actor| {
+            let (_, _, actor_id) = &row.key;
+            self.visit(actor_id).with(|actor| {
                 actor.is_known = true;
                 actor.used_at = now;
                 actor.rare().cut_off_at = Some(now);
@@ -249,7 +265,7 @@ impl ActorType {
 
             let leave = stop.child_token();
             let handovers = TaskTracker::new();
-            let left = async {
+            let leaving = async {
                 stop.run_until_cancelled(Box::pin(self.slots.until_relieved())).await;
                 leave.cancel();
                 handovers.close();
@@ -275,7 +291,7 @@ impl ActorType {
             };
             tokio::select! {
                 biased;
-                () = Box::pin(self.slots.run(left, own)) => {}
+                () = Box::pin(self.slots.run(leaving, own)) => {}
                 never = Box::pin(self.deactivate_idle(settings.idle)) => match never {},
             }
         }
@@ -292,19 +308,22 @@ impl ActorType {
             pause = idle;
             for tenure in (0..SLOTS).filter_map(|slot| self.tenure(slot)) {
                 due.extend(self.select(tenure.slot.number, |id, actor| {
-                    let left = actor.busy.is_none().then(|| actor.used_at.plus(idle).since(now))?;
-                    pause = if left.is_zero() { pause } else { pause.min(left) };
-                    (left.is_zero() && tenure.inherited(id).is_none())
-                        .then(|| (Arc::clone(id), Arc::clone(&tenure)))
+                    if actor.busy.is_some() {
+                        return None;
+                    }
+                    let until_idle = actor.used_at.plus(idle).since(now);
+                    if !until_idle.is_zero() {
+                        pause = pause.min(until_idle);
+                        return None;
+                    }
+                    tenure.inherited(id).is_none().then(|| (Arc::clone(id), Arc::clone(&tenure)))
                 }));
             }
 
             let deactivate = |(id, tenure): (Arc<str>, _)| async move {
                 let visit = self.visit(&id);
                 if visit.with(|actor| actor.busy().visitors == 1 && actor.used_at.plus(idle) <= now)
-                    && let Ok(turn) = visit
-                        .enter(tenure, ("its deactivation".to_owned(), ""), Wait::WhileOwned)
-                        .await
+                    && let Ok(turn) = visit.enter_for_deactivation(tenure, Wait::WhileOwned).await
                 {
                     // In a task, so that the end of the hosting does not cut it off.
                     let done = CancellationToken::new();
@@ -316,7 +335,7 @@ impl ActorType {
                             }
                         });
                         if turn.visit.with(|actor| actor.is_known) {
-                            turn.deactivate(false).await;
+                            turn.deactivate(Departure::Idle).await;
                         }
                         drop(ends);
                     });

@@ -51,8 +51,8 @@ impl Actors {
         {
             // The app may end before the actor has a host again, and the old timer must not resume then.
             let hosted = self.types.lock().get(actor.0).cloned();
-            if let Some(of) = hosted {
-                of.remove_timer(&tenure, actor.1, &timer.name);
+            if let Some(hosted_type) = hosted {
+                hosted_type.remove_timer(&tenure, actor.1, &timer.name);
             }
             let owned = tenure.transact((&self.shared, actor.1), async |_| Ok(())).await;
             owned.map_err(ActorError::of_store)?.ok_or_else(ActorError::replaced)?;
@@ -64,12 +64,12 @@ impl Actors {
     pub async fn serve(&self, Message { actor_type, id, order }: &Message) -> Response {
         let mut response = Response::default();
         let done = match (self.hosted(actor_type), order) {
-            (Some(of), Some(Order::Call(call))) => {
-                of.call(id, call).await.map(|reply| response.reply = reply)
+            (Some(hosted_type), Some(Order::Call(call))) => {
+                hosted_type.call(id, call).await.map(|reply| response.reply = reply)
             }
-            (Some(of), Some(Order::Timer(timer))) => of.set_timer(id, timer),
-            (Some(of), Some(Order::Report(limit))) => {
-                response.report = of.report(*limit as usize);
+            (Some(hosted_type), Some(Order::Timer(timer))) => hosted_type.set_timer(id, timer),
+            (Some(hosted_type), Some(Order::Report(limit))) => {
+                response.report = hosted_type.report(*limit as usize);
                 Ok(())
             }
             _ => Err(ActorError::moved()),
@@ -101,12 +101,14 @@ impl Actors {
         loop {
             let began = world.mono();
             let mut wait = HOST_TIMEOUT;
-            let result =
-                if self.hosted(&message.actor_type).is_some_and(|of| of.tenure(slot).is_some()) {
-                    self.send(&self.shared.member, message).await
-                } else {
-                    Box::pin(self.send_to_owner(message, last_failure, &mut wait)).await
-                };
+            let result = if self
+                .hosted(&message.actor_type)
+                .is_some_and(|hosted_type| hosted_type.tenure(slot).is_some())
+            {
+                self.send(&self.shared.member, message).await
+            } else {
+                Box::pin(self.send_to_owner(message, last_failure, &mut wait)).await
+            };
 
             let result = match result {
                 Err(error) if error.cause() == Cause::Claimed => {

@@ -113,20 +113,20 @@ impl Actor {
 
 /// Keeps the entry of an actor.
 pub(crate) struct Visit {
-    pub(crate) of: Arc<ActorType>,
+    pub(crate) actor_type: Arc<ActorType>,
     pub(crate) slot: u32,
     pub(crate) id: Arc<str>,
 }
 
 impl Visit {
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Actor) -> T) -> T {
-        change(self.of.partition(self.slot).actors.entry(Arc::clone(&self.id)).or_default())
+        change(self.actor_type.partition(self.slot).actors.entry(Arc::clone(&self.id)).or_default())
     }
 }
 
 impl Drop for Visit {
     fn drop(&mut self) {
-        let mut partition = self.of.partition(self.slot);
+        let mut partition = self.actor_type.partition(self.slot);
         let Some(actor) = partition.actors.get_mut(&self.id) else { return };
         actor.busy().visitors -= 1;
         if actor.busy.take_if(|busy| busy.visitors == 0).is_some()
@@ -163,7 +163,7 @@ impl ActorType {
     }
 
     pub(crate) fn visit(self: &Arc<Self>, id: &str) -> Visit {
-        let visit = Visit { of: Arc::clone(self), slot: slot_of(id), id: id.into() };
+        let visit = Visit { actor_type: Arc::clone(self), slot: slot_of(id), id: id.into() };
         visit.with(|actor| actor.busy().visitors += 1);
         visit
     }

@@ -44,7 +44,10 @@ impl ActorType {
     /// Removes a timer, whether it runs or has been paused by the end of `tenure`.
     pub(crate) fn remove_timer(self: &Arc<Self>, tenure: &Tenure, id: &str, name: &str) {
         self.visit(id).with(|actor| actor.rare().timers.remove(name));
-        tenure.paused_timers.lock().retain(|(of, timer)| &**of != id || timer.name != name);
+        tenure
+            .paused_timers
+            .lock()
+            .retain(|(actor_type, timer)| &**actor_type != id || timer.name != name);
     }
 
     fn start_timer(

@@ -49,7 +49,7 @@ pub(crate) struct Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let now = self.visit.of.world().mono();
+        let now = self.visit.actor_type.world().mono();
         self.visit.with(|actor| {
             if *self.is_unanswered.get_mut() {
                 actor.is_stale = true;
@@ -156,6 +156,15 @@ impl Visit {
         })
     }
 
+    /// Waits for a turn in which the actor is deactivated. That belongs to no chain of calls.
+    pub(crate) async fn enter_for_deactivation(
+        self,
+        tenure: Arc<Tenure>,
+        wait: Wait,
+    ) -> Result<Turn, ActorError> {
+        self.enter(tenure, ("its deactivation".to_owned(), ""), wait).await
+    }
+
     /// Waits for a turn to run `what`.
     pub(crate) async fn enter(
         self,
@@ -163,7 +172,7 @@ impl Visit {
         (what, chain): (String, &str),
         wait: Wait,
     ) -> Result<Turn, ActorError> {
-        let world = self.of.world();
+        let world = self.actor_type.world();
         let lock = self.with(|actor| Arc::clone(&actor.busy().turn_lock));
         let lock = match Arc::clone(&lock).try_lock_owned() {
             Ok(lock) if tenure.inherited(&self.id).is_none() => lock,
@@ -232,7 +241,7 @@ impl Visit {
             );
         }
 
-        let world = self.of.world();
+        let world = self.actor_type.world();
         let mut since = world.mono();
         loop {
             if let Ok(lock) = within(world, Deadline(since.plus(timeout)), &mut free).await {
@@ -257,9 +266,17 @@ impl Visit {
     }
 }
 
+/// Why an actor is deactivated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Departure {
+    Idle,
+    /// Its slot goes to another host.
+    Moving,
+}
+
 impl Turn {
     fn shared(&self) -> &Shared {
-        &self.visit.of.shared
+        &self.visit.actor_type.shared
     }
 
     /// Makes a request of the actor, which is activated first.
@@ -297,8 +314,8 @@ impl Turn {
     }
 
     /// Has the app drop the actor, and forgets it. After a failure the actor stays known.
-    pub(crate) async fn deactivate(&self, is_moving: bool) {
-        if self.reset(is_moving).await.is_ok() {
+    pub(crate) async fn deactivate(&self, departure: Departure) {
+        if self.reset(departure == Departure::Moving).await.is_ok() {
             // A row that stays only causes a needless reset.
             drop(self.store_activation(false).await);
             self.visit.with(|actor| actor.is_known = false);
@@ -308,7 +325,7 @@ impl Turn {
     /// Makes a request that belongs to a deactivation. An error of the app still shows that it has handled the request.
     async fn ask_for_reset(&self, request: Request<'_>) -> Result<(), ActorError> {
         let world = self.shared().world();
-        let r#type = &self.visit.of.name;
+        let r#type = &self.visit.actor_type.name;
         let id = &*self.visit.id;
         match within(world, Deadline::after(world, ABANDONED_FOR), self.ask(request)).await {
             Ok(Err(error)) if error.cause() != Cause::Failed => Err(error),
@@ -346,7 +363,7 @@ impl Turn {
     }
 
     async fn reset(&self, is_moving: bool) -> Result<(), ActorError> {
-        let r#type = &self.visit.of.name;
+        let r#type = &self.visit.actor_type.name;
         let id = &*self.visit.id;
         let mut result = if self.is_confirmed() { Ok(()) } else { self.probe().await };
         self.visit.with(|actor| actor.tenure = None);
@@ -375,12 +392,13 @@ impl Turn {
 
     async fn ask(&self, request: Request<'_>) -> Result<Reply, ActorError> {
         let _in_flight = InFlight::new(self.shared().world(), "a turn of an actor");
-        let Visit { of, id, .. } = &self.visit;
+        let Visit { actor_type, id, .. } = &self.visit;
         let app_generation = &self.shared().app_generation;
         let before = app_generation.load(Relaxed);
         self.is_unanswered.store(true, Relaxed);
 
-        let result = self.tenure.hosting.app.call((&of.name, id), request, &self.chain).await;
+        let result =
+            self.tenure.hosting.app.call((&actor_type.name, id), request, &self.chain).await;
         let cause = result.as_ref().err().map(ActorError::cause);
         self.is_unanswered.store(cause == Some(Cause::Unanswered), Relaxed);
         match cause {
@@ -398,7 +416,7 @@ impl Turn {
     async fn store_activation(&self, is_active: bool) -> Result<(), StoreFault> {
         let key = &(
             self.tenure.hosting.instance.clone(),
-            self.visit.of.stored.clone(),
+            self.visit.actor_type.stored.clone(),
             (*self.visit.id).to_owned(),
         );
         let body = async |tx: Tx| {

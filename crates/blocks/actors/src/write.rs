@@ -25,7 +25,7 @@ impl Drop for WriteGuard {
         visit.with(|actor| actor.is_stale = true);
         if let Some(lock) = self.uncertain.take() {
             // A commit that arrives late must not replace a later one.
-            let world = Arc::clone(visit.of.shared.space.world());
+            let world = Arc::clone(visit.actor_type.shared.space.world());
             let pause = world.sleep(self.arrives_within);
             let holding = async move {
                 pause.await;
@@ -39,23 +39,27 @@ impl Drop for WriteGuard {
 impl Actors {
     /// The tenure of the turn that an actor has at this host. Its reminders and timers are then changed under that condition too.
     pub(crate) fn tenure_of_turn(&self, (actor_type, id): (&str, &str)) -> Option<Arc<Tenure>> {
-        let of = self.hosted(actor_type)?;
-        let partition = of.partition(slot_of(id));
+        let hosted_type = self.hosted(actor_type)?;
+        let partition = hosted_type.partition(slot_of(id));
         Some(Arc::clone(&partition.actors.get(id)?.turn()?.tenure))
     }
 
     /// Has an actor deactivated before its next turn, since a write of it was refused before [`Actors::write`].
     pub(crate) fn note_refused_write(&self, (actor_type, id): (&str, &str)) {
-        if let Some(of) = self.hosted(actor_type) {
-            of.visit(id).with(|actor| actor.is_stale = true);
+        if let Some(hosted_type) = self.hosted(actor_type) {
+            hosted_type.visit(id).with(|actor| actor.is_stale = true);
         }
     }
 
     /// Has every actor deactivated before its next turn.
     pub(crate) fn mark_all_stale(&self) {
-        for of in self.types.lock().values() {
+        for hosted_type in self.types.lock().values() {
             (0..SLOTS).for_each(|slot| {
-                of.partition(slot).actors.values_mut().for_each(|actor| actor.is_stale = true)
+                hosted_type
+                    .partition(slot)
+                    .actors
+                    .values_mut()
+                    .for_each(|actor| actor.is_stale = true)
             });
         }
     }

@@ -18,7 +18,8 @@ pub struct Retry {
     /// Only if the instance had failed by this time, in microseconds since 1970, and has not been retried since. A request with a
     /// fixed time can be repeated safely: it takes effect once.
     pub if_failed_by_us: Option<u64>,
-    /// Whether it may be an instance that a restore has brought back as failed.
+    /// Allows the retry of an instance that was already failed in the backup that the store was restored from. Such an instance may
+    /// have been retried after the backup, so its steps can run twice.
     pub is_after_restore: bool,
     /// Whether the retry is refused if it would repeat a step that the app has decided against, as for a declined card.
     pub spares_refusals: bool,

@@ -90,15 +90,15 @@ impl Renewal {
         loop {
             let due = self.until_due(workload);
             tokio::select! {
-                           () = self.world.sleep(due) => {}
-                           _ = watch.changed() => {
-                               let latest_roots = roots_of(authority).await;
-            if latest_roots == roots {
-                                   continue;
-                               }
-                               roots = latest_roots;
-                           }
-                       }
+                () = self.world.sleep(due) => {}
+                _ = watch.changed() => {
+                    let latest_roots = roots_of(authority).await;
+                    if latest_roots == roots {
+                        continue;
+                    }
+                    roots = latest_roots;
+                }
+            }
 
             let identity = workload.identity();
             loop {

@@ -292,7 +292,10 @@ impl Service {
     /// What this host has of each of its types, with up to `limit` actors.
     pub(crate) fn reports(&self, limit: usize) -> Vec<(String, Report)> {
         let hostings = self.actors.hostings.lock().clone();
-        hostings.into_iter().map(|(of, _)| (of.name.clone(), of.report(limit))).collect()
+        hostings
+            .into_iter()
+            .map(|(actor_type, _)| (actor_type.name.clone(), actor_type.report(limit)))
+            .collect()
     }
 }
 

@@ -191,10 +191,13 @@ impl Lanes {
             if self.load.bytes >= self.bytes_max {
                 held.truncate(1);
             }
-            let reading = |&(stamp, bytes): &(Stamp, usize)| {
-                self.reading.insert(stamp, (Arc::clone(key), bytes)).is_none()
-            };
-            held.retain(reading);
+            // Each read is registered, and asked for only if it is not under way already.
+            for (stamp, bytes) in std::mem::take(held) {
+                let is_under_way = self.reading.insert(stamp, (Arc::clone(key), bytes)).is_some();
+                if !is_under_way {
+                    held.push((stamp, bytes));
+                }
+            }
         }
         turn
     }

@@ -218,6 +218,7 @@ impl Listeners {
                 {
                     Ok(true) => continue,
                     Ok(false) => {}
+                    // The stream that has closed is not coming back, so the answers of the others decide.
                     Err(_) => answers.iter_mut().for_each(|answer| answer.is_one_missing = false),
                 }
             }
