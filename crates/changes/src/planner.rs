@@ -197,28 +197,30 @@ fn fate_of_work(backlog: &Backlog, before: &Setup, wanted: &Setup, facts: &Facts
 
     let missing_broker = missing_broker(queue, wanted);
     let is_attended = facts.is_running || *work == Work::Attended;
-    let rule =
-        if wanted.withdrawn.contains(owner) || wanted.withdrawn_adoptions.contains(&queue.name) {
-            Rule::Withdrawn
-        } else if *work == Work::Unreachable {
-            Rule::Unreachable
-        } else if unlocks_keys && (is_attended || is_of_other_apps) {
-            Rule::RenamedWithLocks
-        } else if is_of_other_apps {
-            Rule::OfOtherApps
-        } else if missing_broker.is_some() {
-            Rule::BrokerMissing
-        } else if *work == Work::Unseen {
-            Rule::WorkUnseen
-        } else if is_attended && !queue.content.is_ordered() {
-            Rule::UnorderedWorkStays
-        } else if is_attended {
-            Rule::WorkWaits
-        } else if facts.allows_leftovers {
-            Rule::GivenUp
-        } else {
-            Rule::Stranded
-        };
+    let is_withdrawn = wanted.withdrawn.contains(owner)
+        || wanted.withdrawn_adoptions.contains(&queue.name)
+        || missing_broker.is_some_and(|broker| wanted.withdrawn.contains(broker));
+    let rule = if is_withdrawn {
+        Rule::Withdrawn
+    } else if *work == Work::Unreachable {
+        Rule::Unreachable
+    } else if unlocks_keys && (is_attended || is_of_other_apps) {
+        Rule::RenamedWithLocks
+    } else if is_of_other_apps {
+        Rule::OfOtherApps
+    } else if missing_broker.is_some() {
+        Rule::BrokerMissing
+    } else if *work == Work::Unseen {
+        Rule::WorkUnseen
+    } else if is_attended && !queue.content.is_ordered() {
+        Rule::UnorderedWorkStays
+    } else if is_attended {
+        Rule::WorkWaits
+    } else if facts.allows_leftovers {
+        Rule::GivenUp
+    } else {
+        Rule::Stranded
+    };
 
     // A release ends a wait. It does not excuse work that is known to be stranded.
     let is_released = matches!(rule.verdict(), Verdict::Wait(_)) && facts.released.contains(queue);

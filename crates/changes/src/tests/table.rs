@@ -119,7 +119,10 @@ fn examples(row: &str) -> Vec<Case> {
         ]
     } else if begins("It has work, and you take the app out") {
         let removal = || Case::removal(OUTBOX, DUE);
+        let idle_outbox = Some(IdleOutbox { name: "old".to_owned(), broker: "bus".to_owned() });
+        let without_broker = removal().wanting("old", Record { idle_outbox, ..record(&[]) });
         vec![
+            without_broker.with(|case| case.wanted.withdrawn.extend(["bus".to_owned()])),
             removal().with(|it| it.wanted.withdrawn.extend(["old".to_owned()])),
             removal().with(|it| it.wanted.withdrawn_adoptions.extend(["old".to_owned()])),
         ]

@@ -115,7 +115,7 @@ pub(super) async fn call(
     };
     let policy = {
         let components = host.components.load();
-        let policies = components.actor_type::<ActorPolicy>();
+        let policies = components.of::<ActorPolicy>();
         policies
             .get(actor.0)
             .or_else(|| policies.get(""))

@@ -34,17 +34,11 @@ fn named(host: &Host) -> String {
 }
 
 fn settings(host: &Host, name: &str) -> Option<u64> {
-    host.components.load().actor_type::<StoreFacts>().get(name).map(|facts| facts.settings)
+    host.components.load().of::<StoreFacts>().get(name).map(|facts| facts.settings)
 }
 
 fn location(host: &Host, name: &str) -> Option<String> {
-    host.components
-        .load()
-        .actor_type::<StateComponent>()
-        .get(name)?
-        .store
-        .location()
-        .map(str::to_owned)
+    host.components.load().of::<StateComponent>().get(name)?.store.location().map(str::to_owned)
 }
 
 /// 0.3 recorded no location.
@@ -79,10 +73,8 @@ impl UsedStore {
     pub(super) async fn record(&self, host: &Host, actors: &Actors) -> Option<()> {
         let name = self.choose(host);
         let shared = &actors.shared;
-        let store = format!(
-            "{name} ({})",
-            host.components.load().actor_type::<StoreFacts>().get(&name)?.type_name
-        );
+        let store =
+            format!("{name} ({})", host.components.load().of::<StoreFacts>().get(&name)?.type_name);
         let key = &(shared.app.clone(),);
         let current = &StoreName { text: store.clone(), location: location(host, &name) };
         let swap = |tx: Tx| async move {
