@@ -12,7 +12,7 @@ use rand::{RngCore, SeedableRng, rngs::SmallRng};
 use rustix::time::{ClockId, clock_gettime};
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::{Future, poll_fn},
     panic::{RefUnwindSafe, UnwindSafe},
     pin::{Pin, pin},
@@ -48,7 +48,7 @@ pub struct TokioWorld {
     end: Arc<Shutdown>,
     timers: Arc<SpareTimers>,
     hybrid: SharedClock,
-    running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
+    running: RunningTasks,
 }
 
 // Part of the public interface, which the compiler does not infer through a lock without poisoning.
@@ -79,7 +79,7 @@ impl TokioWorld {
             end: Arc::default(),
             timers: Arc::default(),
             hybrid: SharedClock::new(),
-            running: Arc::default(),
+            running: RunningTasks::default(),
         })
     }
 
@@ -97,8 +97,7 @@ impl TokioWorld {
     /// The names of the tasks that run now.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
-        let running = self.running.lock();
-        running.iter().filter(|(_, count)| **count > 0).map(|(name, _)| *name).collect()
+        self.running.names().into_iter().collect()
     }
 }
 
@@ -198,25 +197,25 @@ impl Shutdown {
     }
 }
 
-/// Counts a task for as long as it lives, however it ends.
-struct RunningGuard {
-    name: &'static str,
-    running: Arc<Mutex<BTreeMap<&'static str, usize>>>,
-}
+/// The names of tasks. Each running task holds a reference to its name, so that it ends without a lock.
+///
+/// The key is a name's address and length, which are quicker to compare than its text.
+#[derive(Debug, Default)]
+struct RunningTasks(Mutex<BTreeMap<(usize, usize), Arc<TaskName>>>);
 
-impl RunningGuard {
-    fn new(name: &'static str, running: &Arc<Mutex<BTreeMap<&'static str, usize>>>) -> Self {
-        *running.lock().entry(name).or_default() += 1;
-        Self { name, running: Arc::clone(running) }
+#[derive(Debug)]
+struct TaskName(&'static str);
+
+impl RunningTasks {
+    /// Counts a task for as long as the result lives.
+    fn count(&self, name: &'static str) -> Arc<TaskName> {
+        let key = (name.as_ptr().addr(), name.len());
+        Arc::clone(self.0.lock().entry(key).or_insert_with(|| Arc::new(TaskName(name))))
     }
-}
 
-impl Drop for RunningGuard {
-    fn drop(&mut self) {
-        let mut running = self.running.lock();
-        if let Some(count) = running.get_mut(self.name) {
-            *count = count.saturating_sub(1);
-        }
+    fn names(&self) -> BTreeSet<&'static str> {
+        let names = self.0.lock();
+        names.values().filter(|name| Arc::strong_count(name) > 1).map(|name| name.0).collect()
     }
 }
 
@@ -265,7 +264,7 @@ impl World for TokioWorld {
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture<'static, ()>) -> TaskHandle {
-        let guard = RunningGuard::new(name, &self.running);
+        let guard = self.running.count(name);
         let end = Arc::clone(&self.end);
         let work = async move {
             let _guard = guard;

@@ -6,6 +6,10 @@
 use crate::World;
 use std::fmt;
 
+/// The length of a `traceparent` of version 00.
+const TRACEPARENT_BYTES: usize = 55;
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
 /// A position in a trace: the trace, the span that caused this work, and whether it is sampled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceContext {
@@ -34,49 +38,78 @@ impl TraceContext {
     /// Parses a `traceparent` header; `None` when it is malformed or all zero.
     #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
-        let mut parts = header.trim().splitn(5, '-');
-        let version = lower_hex(parts.next()?, 2)?;
-        let trace_id = lower_hex(parts.next()?, 32)?;
-        let span_id = u64::try_from(lower_hex(parts.next()?, 16)?).ok()?;
-        let flags = lower_hex(parts.next()?, 2)?;
-        let trailing = parts.next().is_some();
+        let (fields, rest) = header.trim().as_bytes().split_first_chunk::<TRACEPARENT_BYTES>()?;
+        let separators = [fields[2], fields[35], fields[52], *rest.first().unwrap_or(&b'-')];
+        if separators != [b'-'; 4] {
+            return None;
+        }
+        let version = lower_hex(&fields[..2])?;
+        let trace_id =
+            u128::from(lower_hex(&fields[3..19])?) << 64 | u128::from(lower_hex(&fields[19..35])?);
+        let span_id = lower_hex(&fields[36..52])?;
+        let flags = lower_hex(&fields[53..])?;
+        let trailing = !rest.is_empty();
         // Version ff is forbidden; version 00 has exactly four fields, later ones may append more.
         if version == 0xff || (version == 0 && trailing) || trace_id == 0 || span_id == 0 {
             return None;
         }
         Some(Self { trace_id, span_id, sampled: flags & 1 == 1 })
     }
+
+    /// The `traceparent` form, which is ASCII. Every forwarded request gets it, and a formatter would cost several times as much.
+    #[must_use]
+    pub fn traceparent(&self) -> [u8; TRACEPARENT_BYTES] {
+        let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
+        write_hex(&mut text[3..35], &self.trace_id.to_be_bytes());
+        write_hex(&mut text[36..52], &self.span_id.to_be_bytes());
+        text[54] = b'0' + u8::from(self.sampled);
+        text
+    }
 }
 
 impl fmt::Display for TraceContext {
     /// Writes the `traceparent` form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // In one piece: every forwarded request gets this header, and padded numbers are written digit by digit.
-        let mut text = *b"00-00000000000000000000000000000000-0000000000000000-00";
-        write_hex(&mut text[3..35], self.trace_id);
-        write_hex(&mut text[36..52], self.span_id.into());
-        write_hex(&mut text[54..], self.sampled.into());
-        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
+        f.write_str(str::from_utf8(&self.traceparent()).map_err(|_| fmt::Error)?)
     }
 }
 
-/// Fills `digits` with the last hexadecimal digits of `number`.
-fn write_hex(digits: &mut [u8], mut number: u128) {
-    for digit in digits.iter_mut().rev() {
-        *digit = b"0123456789abcdef"[(number & 0xf) as usize];
-        number >>= 4;
+/// Fills `digits` with two hexadecimal digits for each of `bytes`.
+fn write_hex(digits: &mut [u8], bytes: &[u8]) {
+    for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
+        *pair = [byte >> 4, byte & 0xf].map(|value| DIGITS[usize::from(value)]);
     }
 }
 
-fn lower_hex(digits: &str, length: usize) -> Option<u128> {
-    let well_formed = digits.len() == length
-        && digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
-    well_formed.then(|| u128::from_str_radix(digits, 16).ok()).flatten()
+/// The number that at most 16 lower-case hexadecimal digits spell.
+fn lower_hex(digits: &[u8]) -> Option<u64> {
+    digits.iter().try_fold(0, |number, digit| {
+        let value = match digit {
+            b'0'..=b'9' => digit - b'0',
+            b'a'..=b'f' => digit - b'a' + 10,
+            _ => return None,
+        };
+        Some(number << 4 | u64::from(value))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::TraceContext;
+
+    #[test]
+    fn a_changed_character_is_refused_unless_it_is_another_digit() {
+        let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+        for at in 0..good.len() {
+            for other in ["-", "+", "A", "g", "/", ":", "`", "é", "", "11"] {
+                let text = [&good[..at], other, &good[at + 1..]].concat();
+                assert_eq!(TraceContext::parse(&text).is_some(), text == good, "{text}");
+            }
+        }
+        let later = good.replacen("00", "01", 1);
+        assert_eq!(TraceContext::parse(&format!(" {later}-more ")), TraceContext::parse(good));
+        assert_eq!(TraceContext::parse(&format!("{later}more")), None);
+    }
 
     #[test]
     fn round_trip_and_refusals() {
