@@ -18,7 +18,7 @@ use crate::{
     checkpointer::Checkpointer,
     committer::Committer,
     log,
-    pipeline::{Next, Pipeline, Stages, WorkerTask},
+    pipeline::{Next, Pipeline, Refused, Stages, WorkerTask},
     planted::{self, Bug},
     publisher::Publisher,
     shared::Shared,
@@ -135,12 +135,19 @@ impl Engine {
         self.shared.frames.put_back(batch.frame);
     }
 
+    /// Queues a commit whose capacity is reserved, or runs it at once if it is alone.
+    pub(crate) fn submit(&self, bytes: usize, queued: Queued) -> Result<(), Refused> {
+        if outrigger_kernel::is_multiplexed() {
+            return self.pipeline.push(bytes, queued);
+        }
+        // Under load a commit takes the pipeline's lock once, and prepares no batch of its own.
+        let Some(alone) = self.pipeline.push_unless_alone(bytes, queued)? else { return Ok(()) };
+        self.commit_inline(bytes, alone).or_else(|queued| self.pipeline.push(bytes, queued))
+    }
+
     /// Runs a commit on the caller's thread if the pipeline is idle; otherwise returns it. This blocks the caller for
     /// as long as the disk takes, but only one caller at a time.
-    pub(crate) fn commit_inline(&self, bytes: usize, queued: Queued) -> Result<(), Queued> {
-        if outrigger_kernel::is_multiplexed() {
-            return Err(queued);
-        }
+    fn commit_inline(&self, bytes: usize, queued: Queued) -> Result<(), Queued> {
         let mut batch = Batch::default();
         let mut input = CommitterInput::default();
         let committer = self.pipeline.begin_inline(bytes, queued, &mut batch.load, &mut input)?;

@@ -19,7 +19,7 @@ mod tree;
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Value, sequencer::Plan};
 use std::sync::Arc;
-use tree::{Keys, Path, Tree};
+use tree::{Keys, Path, Place, Tree};
 
 /// A key in a layer: the smallest possible handle.
 pub(crate) type Key = Arc<[u8]>;
@@ -103,13 +103,14 @@ impl Layer {
 
     /// The value at `key`: `Some(None)` if the layer deletes the key, `None` if the layer has no cell for it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
-        if let Some(slot) = self.tree.find(&*self.arena, key) {
+        let place = self.tree.place(&*self.arena, key);
+        if let Place::Taken(slot) = place {
             return match self.arena.at(slot).1 {
                 Cell::Live(value) => Some(Some(value)),
                 Cell::Deleted { .. } => Some(None),
             };
         }
-        self.extent_over(key).map(|_| None)
+        self.extent_at(place, key).map(|_| None)
     }
 
     /// The extent that `key` lies in, unless the layer has no ranges.
@@ -117,13 +118,20 @@ impl Layer {
         if !self.has_ranges {
             return None;
         }
+        self.extent_at(self.tree.place(&*self.arena, key), key)
+    }
 
-        let mut path = self.tree.seek(&*self.arena, key);
-        let is_key = |slot: &u32| self.arena.key(*slot) == key;
-        if path.slot().filter(is_key).is_none() && !path.retreat() {
+    /// The same for a key whose `place` is known, which nearly always saves a second search.
+    fn extent_at(&self, place: Place, key: &[u8]) -> Option<(&Key, Option<&Key>)> {
+        if !self.has_ranges {
             return None;
         }
-        match self.arena.at(path.slot()?) {
+
+        let slot = match place {
+            Place::Taken(slot) | Place::After(slot) => slot,
+            Place::LeafStart => self.tree.before(&*self.arena, key)?,
+        };
+        match self.arena.at(slot) {
             (start, Cell::Deleted { end }) if before_end(key, end.as_deref()) => {
                 Some((start, end.as_ref()))
             }
@@ -160,8 +168,8 @@ impl Layer {
     pub(crate) fn put(&mut self, key: &Bytes, value: &Value) {
         // Copy: a key or value may be a slice that keeps a large request alive.
         let value = Value { bytes: Bytes::copy_from_slice(&value.bytes), ..*value };
-        self.split_extent_at(key);
-        self.set(Key::from(&key[..]), Cell::Live(value));
+        let place = self.set(Key::from(&key[..]), Cell::Live(value));
+        self.split_extent_at(place, key);
     }
 
     fn delete(&mut self, key: &Bytes) {
@@ -192,14 +200,13 @@ impl Layer {
         self.set(start, Cell::Deleted { end });
     }
 
-    /// Splits any extent that covers `key`; the keys before and after `key` stay hidden.
-    fn split_extent_at(&mut self, key: &[u8]) {
-        let Some((start, end)) = self.extent_over(key) else { return };
+    /// Splits any extent that covered `key`, which was just put at `place`; the keys before and after `key` stay hidden.
+    fn split_extent_at(&mut self, place: Place, key: &[u8]) {
+        let Some((start, end)) = self.extent_at(place, key) else { return };
         let start = start.clone();
         let end = end.cloned();
-        if start[..] == *key {
-            self.unset(&start);
-        } else {
+        // An extent that started at the key has been replaced.
+        if start[..] != *key {
             self.set(start, Cell::Deleted { end: Some(Key::from(key)) });
         }
         let after = successor(key);
@@ -208,10 +215,10 @@ impl Layer {
         }
     }
 
-    fn set(&mut self, key: Key, cell: Cell) {
+    fn set(&mut self, key: Key, cell: Cell) -> Place {
         self.bytes += cost(key.len(), &cell);
         let slot = self.arena.push(key, cell);
-        self.tree.insert(&*self.arena, slot);
+        self.tree.insert(&*self.arena, slot)
     }
 
     fn unset(&mut self, key: &Key) -> Option<&Cell> {

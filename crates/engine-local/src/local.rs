@@ -249,6 +249,19 @@ impl Local {
     async fn linearizable(&self) -> Result<Arc<View>, ReadError> {
         let time = &self.engine.shared.time;
         let wall = time.wall(&*self.engine.world);
+        if let Some(now) = time.unless_held(wall) {
+            let view = self.current()?;
+            if !view.is_due(now) {
+                return Ok(view);
+            }
+        }
+        // Boxed: few reads wait, and the futures of the others should be small.
+        Box::pin(self.after_expiries(wall)).await
+    }
+
+    /// The view once the keys that are due at `wall` are gone.
+    async fn after_expiries(&self, wall: Wall) -> Result<Arc<View>, ReadError> {
+        let time = &self.engine.shared.time;
         self.until_known(wall).await?;
 
         let now = time.reachable(wall);
@@ -343,10 +356,7 @@ impl Local {
         let bytes = sequencer::size(&transaction)?;
         self.engine.pipeline.reserve_capacity(bytes).await.map_err(refused)?;
         let (result_sender, result_receiver) = oneshot::channel();
-        if let Err(queued) = self.engine.commit_inline(bytes, Queued { transaction, result_sender })
-        {
-            self.engine.pipeline.push(bytes, queued).map_err(refused)?;
-        }
+        self.engine.submit(bytes, Queued { transaction, result_sender }).map_err(refused)?;
         match result_receiver.await {
             Ok(result) => result,
             Err(_) => Err(CommitError::Unknown("the engine stopped meanwhile".to_owned())),
@@ -393,7 +403,7 @@ impl KeySpace for Local {
         Box::pin(async move {
             let view = match level {
                 Level::Linearizable => self.linearizable().await?,
-                Level::AtLeast(revision) => self.at_least(revision).await?,
+                Level::AtLeast(revision) => Box::pin(self.at_least(revision)).await?,
                 Level::Local => self.shown()?,
             };
             Ok(view as Arc<dyn Snapshot>)

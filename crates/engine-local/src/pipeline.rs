@@ -199,7 +199,8 @@ impl Pipeline {
         let room = &self.capacity[lane];
         let permit = match room.try_acquire_many(units) {
             Ok(permit) => permit,
-            Err(_) => room.acquire_many(units).await.map_err(|_| Refused)?,
+            // Boxed, so that the futures of commits that need not wait are small.
+            Err(_) => Box::pin(room.acquire_many(units)).await.map_err(|_| Refused)?,
         };
         // The units come back with the batch, in `return_capacity`.
         permit.forget();
@@ -208,7 +209,28 @@ impl Pipeline {
 
     /// Puts a commit into its lane; the capacity must have been reserved.
     pub(crate) fn push(&self, bytes: usize, queued: Queued) -> Result<(), Refused> {
-        let mut state = self.state.lock();
+        self.push_to(self.state.lock(), bytes, queued)
+    }
+
+    /// Like [`Pipeline::push`], but returns a commit that seems to be alone, for [`Pipeline::begin_inline`].
+    pub(crate) fn push_unless_alone(
+        &self,
+        bytes: usize,
+        queued: Queued,
+    ) -> Result<Option<Queued>, Refused> {
+        let state = self.state.lock();
+        if state.is_alone(bytes) {
+            return Ok(Some(queued));
+        }
+        self.push_to(state, bytes, queued).map(|()| None)
+    }
+
+    fn push_to(
+        &self,
+        mut state: MutexGuard<'_, PipelineState>,
+        bytes: usize,
+        queued: Queued,
+    ) -> Result<(), Refused> {
         if state.phase != Phase::Open {
             return Err(Refused);
         }
@@ -233,7 +255,7 @@ impl Pipeline {
         input: &mut CommitterInput,
     ) -> Result<Box<Committer>, Queued> {
         let mut state = self.state.lock();
-        if !state.is_idle() || Lane::of(bytes) == Lane::Bulk {
+        if !state.is_alone(bytes) {
             return Err(queued);
         }
         state.lanes.push(bytes, queued);
@@ -569,6 +591,11 @@ impl PipelineState {
             && self.publisher.is_some()
             && self.committer.as_ref().is_some_and(|committer| !committer.has_pending())
             && self.has_only_commits()
+    }
+
+    /// Whether a new commit of `bytes` may run on its caller's thread.
+    fn is_alone(&self, bytes: usize) -> bool {
+        self.is_idle() && Lane::of(bytes) == Lane::Small
     }
 
     /// Takes all stages for closing, once all commits are served and every stage is free.

@@ -79,8 +79,13 @@ impl Time {
 
     /// Whether time cannot reach `wall` until more expiries have been looked up.
     pub(crate) fn is_held(&self, wall: Wall) -> bool {
+        self.unless_held(wall).is_none()
+    }
+
+    /// The [reachable](Time::reachable) time, unless time [is held](Time::is_held). Takes the lock once for both.
+    pub(crate) fn unless_held(&self, wall: Wall) -> Option<Wall> {
         let reached = self.reached.lock();
-        reached.ceiling < wall.max(reached.time)
+        Some(wall.max(reached.time)).filter(|now| *now <= reached.ceiling)
     }
 
     /// Expiries at `horizon` or later are unknown, so time stops before it.
@@ -214,6 +219,8 @@ mod tests {
         assert!(raised.has_changed().unwrap(), "blocked callers are notified");
         assert_eq!(time.reachable(Wall(50)), Wall(39));
         assert!(time.is_held(Wall(40)) && !time.is_held(Wall(39)));
+        assert_eq!(time.unless_held(Wall(39)), Some(time.reachable(Wall(39))));
+        assert_eq!(time.unless_held(Wall(5)), Some(time.reachable(Wall(5))));
         time.set_horizon(None);
         assert!(!time.is_held(Wall(u64::MAX)));
         assert_eq!(time.reachable(Wall(50)), Wall(50));

@@ -88,7 +88,14 @@ impl Snapshot for View {
         &'a self,
         keys: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Vec<Option<Value>>, ReadError>> {
-        Box::pin(async move { keys.iter().map(|key| self.get_now(key)).collect() })
+        Box::pin(async move {
+            // Collecting results would not know the length.
+            let mut values = Vec::with_capacity(keys.len());
+            for key in keys {
+                values.push(self.get_now(key)?);
+            }
+            Ok(values)
+        })
     }
 
     fn scan<'a>(

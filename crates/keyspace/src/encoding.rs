@@ -55,9 +55,14 @@ impl<'a> KeyReader<'a> {
     fn take_escaped(&mut self) -> Result<Vec<u8>, Corrupt> {
         let mut out = Vec::new();
         loop {
-            let plain = self.0.iter().position(|byte| *byte == 0).ok_or(Corrupt("too short"))?;
+            let plain = find_zero(self.0).ok_or(Corrupt("too short"))?;
             let (head, rest) = self.0.split_at(plain);
-            out.extend_from_slice(head);
+            // Growing an empty vector costs more than allocating it with its size.
+            if out.is_empty() {
+                out = head.to_vec();
+            } else {
+                out.extend_from_slice(head);
+            }
             self.0 = rest;
             match self.take::<2>()? {
                 [_, 0xff] => out.push(0),
@@ -71,6 +76,7 @@ impl<'a> KeyReader<'a> {
 macro_rules! integer_parts {
     ($($integer:ty),*) => {$(
         impl KeyPart for $integer {
+            #[inline]
             fn write(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_be_bytes());
             }
@@ -82,17 +88,34 @@ macro_rules! integer_parts {
 }
 integer_parts!(u8, u16, u32, u64);
 
-fn write_escaped(bytes: &[u8], out: &mut Vec<u8>) {
-    let mut plain = bytes.split(|byte| *byte == 0);
-    out.extend_from_slice(plain.next().unwrap_or_default());
-    for part in plain {
-        out.extend_from_slice(&[0, 0xff]);
-        out.extend_from_slice(part);
+fn write_escaped(mut bytes: &[u8], out: &mut Vec<u8>) {
+    while let Some(zero) = find_zero(bytes) {
+        out.extend_from_slice(&bytes[..=zero]);
+        out.push(0xff);
+        bytes = &bytes[zero + 1..];
     }
+    out.extend_from_slice(bytes);
     out.extend_from_slice(&[0, 1]);
 }
 
+/// The position of the first zero. Looks at eight bytes at a time, since names and ids are in nearly every key.
+fn find_zero(bytes: &[u8]) -> Option<usize> {
+    const LOW_BITS: u64 = u64::from_ne_bytes([0x01; 8]);
+    const HIGH_BITS: u64 = u64::from_ne_bytes([0x80; 8]);
+    let mut rest = bytes;
+    while let Some((word, after)) = rest.split_first_chunk() {
+        let word = u64::from_ne_bytes(*word);
+        // Unless a byte is zero, the subtraction sets no high bit that was clear.
+        if word.wrapping_sub(LOW_BITS) & !word & HIGH_BITS != 0 {
+            break;
+        }
+        rest = after;
+    }
+    rest.iter().position(|byte| *byte == 0).map(|at| bytes.len() - rest.len() + at)
+}
+
 impl KeyPart for String {
+    #[inline]
     fn write(&self, out: &mut Vec<u8>) {
         write_escaped(self.as_bytes(), out);
     }
@@ -155,3 +178,23 @@ macro_rules! tuples {
     )*};
 }
 tuples! { () (A 0) (A 0, B 1) (A 0, B 1, C 2) (A 0, B 1, C 2, D 3) (A 0, B 1, C 2, D 3, E 4) }
+
+#[cfg(test)]
+mod tests {
+    use super::{KeyReader, find_zero, write_escaped};
+    use proptest::{collection::vec, prelude::*, sample::select};
+
+    proptest! {
+        #[test]
+        fn escaping_by_words_equals_escaping_by_bytes(
+            bytes in vec(select(&[0, 1, 1, 2, b'a', 0x7f, 0x80, 0x80, 0x81, 0xfe, 0xff, 0xff][..]), 0..40),
+        ) {
+            prop_assert_eq!(find_zero(&bytes), bytes.iter().position(|byte| *byte == 0));
+            let escape = |byte: &u8| if *byte == 0 { vec![0, 0xff] } else { vec![*byte] };
+            let mut written = Vec::new();
+            write_escaped(&bytes, &mut written);
+            prop_assert_eq!(&written, &Vec::from_iter(bytes.iter().flat_map(escape).chain([0, 1])));
+            prop_assert_eq!(KeyReader::new(&written).take_escaped(), Ok(bytes));
+        }
+    }
+}

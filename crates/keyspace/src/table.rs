@@ -6,6 +6,9 @@ use crate::{Corrupt, KeyRange, KeyReader, KeyTuple, Stamp};
 use bytes::Bytes;
 use std::marker::PhantomData;
 
+/// Enough for a few names and a UUID, so that most keys are built without growing their buffer.
+const KEY_BYTES_USUAL: usize = 96;
+
 /// A value that a table can store.
 pub trait Record: Sized {
     /// The stored form.
@@ -60,7 +63,7 @@ impl<K: KeyTuple, V: Record> Table<K, V> {
     /// The encoded prefix of all keys that begin with the parts `prefix`; also the `prefix` of a stamped write.
     #[must_use]
     pub fn start_with<P: KeyTuple>(&self, prefix: &P) -> Bytes {
-        let mut out = Vec::with_capacity(64);
+        let mut out = Vec::with_capacity(KEY_BYTES_USUAL);
         out.extend_from_slice(&self.number.to_be_bytes());
         prefix.write(&mut out);
         out.into()

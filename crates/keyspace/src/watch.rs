@@ -10,13 +10,14 @@
 //! [`Registry::notify`] raises a watch at most once, however many commits it reports: a group of commits is one
 //! wake-up.
 //!
-//! For a changed key the registry looks up the key's own prefixes, only of lengths that are in use: the cost goes by the
-//! number of distinct lengths (a handful, since lengths come from tables' layouts), not by the number of watchers. For a
+//! For a changed key the registry looks up the key's own prefixes, only of lengths that are in use in its table: the cost
+//! goes by the number of distinct lengths (a handful, since lengths come from tables' layouts), not by the number of watchers. For a
 //! cleared range it looks at the prefixes of its start and at all prefixes inside it.
 //!
 //! Engines make a commit visible first and call [`Registry::notify`] then: a reader that is woken finds the change.
 
 mod index;
+mod lengths;
 mod slot;
 
 #[cfg(test)]

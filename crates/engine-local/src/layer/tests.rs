@@ -157,3 +157,27 @@ fn a_cleared_range_is_one_cell() {
     layer.apply(&plan(51, &Step::Delete(7)));
     assert_eq!(layer.bytes(), small, "deleting what is gone costs nothing");
 }
+
+#[test]
+fn a_put_splits_an_extent_that_starts_in_an_earlier_leaf() {
+    // Some of these extents reach from the end of one leaf over the place of the next leaf's first keys.
+    for from in 0..80 {
+        let mut layer = Layer::default();
+        let mut model = Model::new();
+        let filling = (0..120).map(Step::Put);
+        let splitting = [from + 7, from + 4, from + 9, from].map(Step::Put);
+        let steps = filling.chain([Step::Clear(from, Some(from + 10))]).chain(splitting);
+        for (step, revision) in steps.zip(1..) {
+            layer.apply(&plan(revision, &step));
+            apply_to_model(&mut model, revision, &step);
+            if revision <= 120 {
+                continue;
+            }
+            check_invariants(&layer).unwrap();
+            for byte in 0..125 {
+                let found = layer.get(&[byte]).map(|known| known.map(|value| value.revision));
+                assert_eq!(found, model.get(&byte).copied(), "key {byte}, cleared from {from}");
+            }
+        }
+    }
+}

@@ -41,13 +41,34 @@ struct Node {
     children: Vec<Arc<Node>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct NodeEntries {
     len: usize,
     /// The length of a prefix that all keys of the node share.
     shared: usize,
+    /// Filled up with [`UNUSED_HEAD`], so that a search has a fixed number of steps, which the compiler unrolls.
     heads: [u64; NODE_MAX],
     slots: [u32; NODE_MAX],
+}
+
+/// No head is greater.
+const UNUSED_HEAD: u64 = u64::MAX;
+
+impl Default for NodeEntries {
+    fn default() -> Self {
+        Self { len: 0, shared: 0, heads: [UNUSED_HEAD; NODE_MAX], slots: [0; NODE_MAX] }
+    }
+}
+
+/// What a tree has at the place of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// This slot has the key.
+    Taken(u32),
+    /// No slot has the key; this one has the key before it.
+    After(u32),
+    /// No slot has the key. The key before it, if there is one, is in another leaf: see [`Tree::before`].
+    LeafStart,
 }
 
 impl Tree {
@@ -57,16 +78,26 @@ impl Tree {
 
     /// The slot with `key`.
     pub(super) fn find(&self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
+        self.place(keys, key).taken()
+    }
+
+    /// The slot with the last key before `key`.
+    pub(super) fn before(&self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
+        let mut path = self.seek(keys, key);
+        if path.retreat() { path.slot() } else { None }
+    }
+
+    pub(super) fn place(&self, keys: &impl Keys, key: &[u8]) -> Place {
         let mut node = &*self.root;
         while !node.children.is_empty() {
             node = &node.children[node.child_for(keys, key)];
         }
-        node.entries.search(keys, key).ok().map(|at| node.entries.slots[at])
+        node.entries.place(node.entries.search(keys, key))
     }
 
-    /// Inserts `slot` by its key. Returns the slot that had this key before.
-    pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> Option<u32> {
-        let mut inserted = Inserted::default();
+    /// Inserts `slot` by its key. Returns what was at its place.
+    pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> Place {
+        let mut inserted = Inserted { place: Place::LeafStart, split: None };
         Arc::make_mut(&mut self.root).insert(keys, keys.key(slot), slot, &mut inserted);
         if let Some(right) = inserted.split {
             let left = std::mem::take(&mut self.root);
@@ -76,7 +107,7 @@ impl Tree {
                 root.children.push(child);
             }
         }
-        inserted.replaced
+        inserted.place
     }
 
     /// Removes the slot with `key`.
@@ -126,10 +157,18 @@ impl Tree {
     }
 }
 
+impl Place {
+    fn taken(self) -> Option<u32> {
+        match self {
+            Self::Taken(slot) => Some(slot),
+            Self::After(_) | Self::LeafStart => None,
+        }
+    }
+}
+
 /// The result of an insertion into a subtree.
-#[derive(Default)]
 struct Inserted {
-    replaced: Option<u32>,
+    place: Place,
     /// If the node was split: the new right sibling, with the upper part of the entries.
     split: Option<Arc<Node>>,
 }
@@ -145,8 +184,10 @@ impl Node {
 
     fn insert(&mut self, keys: &impl Keys, key: &[u8], slot: u32, inserted: &mut Inserted) {
         if self.children.is_empty() {
-            match self.entries.search(keys, key) {
-                Ok(at) => inserted.replaced = Some(self.entries.replace(at, slot)),
+            let found = self.entries.search(keys, key);
+            inserted.place = self.entries.place(found);
+            match found {
+                Ok(at) => self.entries.slots[at] = slot,
                 Err(at) => inserted.split = self.add(keys, at, slot, None),
             }
             return;
@@ -225,40 +266,61 @@ impl NodeEntries {
         if self.len == 0 {
             return Err(0);
         }
-        let shared = &keys.key(self.slots[0])[..self.shared];
-        let begins = &key[..key.len().min(self.shared)];
-        match begins.cmp(shared) {
-            Ordering::Less => return Err(0),
-            Ordering::Greater => return Err(self.len),
-            Ordering::Equal => {}
+        let head = head(key, self.shared);
+        let mut low = self.heads.partition_point(|other| *other < head);
+        let mut high = low;
+        if self.heads.get(low) == Some(&head) {
+            high = self.heads.partition_point(|other| *other <= head).min(self.len);
         }
 
-        let head = head(&key[self.shared..]);
-        let first = self.heads[..self.len].partition_point(|other| *other < head);
-        let equal_heads = self.heads[first..self.len].partition_point(|other| *other == head);
-        let found = self.slots[first..first + equal_heads]
-            .binary_search_by(|slot| keys.key(*slot).cmp(key));
-        found.map(|at| first + at).map_err(|at| first + at)
+        // The heads say nothing about a key without the shared prefix. Whole keys do, so the prefix is compared only if
+        // the key was not found between two of them.
+        let candidates = low..high;
+        while low < high {
+            let middle = low.midpoint(high);
+            match keys.key(self.slots[middle]).cmp(key) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Greater => high = middle,
+                Ordering::Equal => return Ok(middle),
+            }
+        }
+        if self.shared == 0 || (candidates.start < low && low < candidates.end) {
+            return Err(low);
+        }
+        let shared = &keys.key(self.slots[0])[..self.shared];
+        Err(match key[..key.len().min(self.shared)].cmp(shared) {
+            Ordering::Less => 0,
+            Ordering::Greater => self.len,
+            Ordering::Equal => low,
+        })
+    }
+
+    /// The place in a leaf that a search has `found`.
+    fn place(&self, found: Result<usize, usize>) -> Place {
+        match found {
+            Ok(at) => Place::Taken(self.slots[at]),
+            Err(0) => Place::LeafStart,
+            Err(at) => Place::After(self.slots[at - 1]),
+        }
     }
 
     fn insert(&mut self, keys: &impl Keys, at: usize, slot: u32) {
         let key = keys.key(slot);
         let shared = match self.len {
             0 => key.len(),
-            _ => self.shared.min(common_prefix_len(key, keys.key(self.slots[0]))),
+            // A key between two others has their prefix.
+            len if 0 < at && at < len => self.shared,
+            _ => common_prefix_len(key, &keys.key(self.slots[0])[..self.shared]),
         };
-        self.heads.copy_within(at..self.len, at + 1);
-        self.slots.copy_within(at..self.len, at + 1);
-        (self.slots[at], self.heads[at]) = (slot, head(&key[shared..]));
+        if at < self.len {
+            self.heads.copy_within(at..self.len, at + 1);
+            self.slots.copy_within(at..self.len, at + 1);
+        }
+        (self.slots[at], self.heads[at]) = (slot, head(key, shared));
         self.len += 1;
         if shared != self.shared {
             self.set_shared_prefix(keys, shared);
         }
-    }
-
-    /// Replaces the slot at `at` with a slot that has the same key.
-    fn replace(&mut self, at: usize, slot: u32) -> u32 {
-        std::mem::replace(&mut self.slots[at], slot)
     }
 
     fn remove(&mut self, at: usize) -> u32 {
@@ -266,6 +328,7 @@ impl NodeEntries {
         self.heads.copy_within(at + 1..self.len, at);
         self.slots.copy_within(at + 1..self.len, at);
         self.len -= 1;
+        self.heads[self.len] = UNUSED_HEAD;
         slot
     }
 
@@ -274,6 +337,7 @@ impl NodeEntries {
         self.len = other.len - middle;
         self.slots[..self.len].copy_from_slice(&other.slots[middle..other.len]);
         other.len = middle;
+        other.heads[middle..].fill(UNUSED_HEAD);
         for entries in [self, other] {
             if let [first, .., last] = entries.slots[..entries.len] {
                 entries.set_shared_prefix(keys, common_prefix_len(keys.key(first), keys.key(last)));
@@ -286,25 +350,31 @@ impl NodeEntries {
     fn set_shared_prefix(&mut self, keys: &impl Keys, shared: usize) {
         self.shared = shared;
         for (head_at, slot) in self.heads.iter_mut().zip(self.slots).take(self.len) {
-            *head_at = head(&keys.key(slot)[shared..]);
+            *head_at = head(keys.key(slot), shared);
         }
     }
 }
 
-/// The first eight bytes, padded with zeros, as a number that sorts as the bytes do.
-fn head(bytes: &[u8]) -> u64 {
-    match bytes.first_chunk() {
-        Some(first) => u64::from_be_bytes(*first),
-        None => {
-            let mut first = [0; 8];
-            first[..bytes.len()].copy_from_slice(bytes);
-            u64::from_be_bytes(first)
-        }
+/// The eight bytes of `key` after the first `shared`, padded with zeros, as a number that sorts as the bytes do.
+fn head(key: &[u8], shared: usize) -> u64 {
+    let Some(rest @ [_, ..]) = key.get(shared..) else { return 0 };
+    if let Some(first) = rest.first_chunk() {
+        return u64::from_be_bytes(*first);
     }
+    // Shifting the end of the key into place is cheaper than a copy of unknown length.
+    let end = match key.last_chunk() {
+        Some(last) => u64::from_be_bytes(*last),
+        None => rest.iter().fold(0, |end, byte| end << 8 | u64::from(*byte)),
+    };
+    end << (8 * (8 - rest.len()))
 }
 
 /// The length of the common prefix of `a` and `b`.
 fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
+    // The usual case, and much faster than a loop over bytes.
+    if a.starts_with(b) {
+        return b.len();
+    }
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
@@ -386,7 +456,7 @@ impl Path<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Keys, NODE_MAX, Node, Tree};
+    use super::{Keys, NODE_MAX, Node, Place, Tree, UNUSED_HEAD, head};
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
@@ -452,6 +522,7 @@ mod tests {
         assert!(entries.len > 0 || is_root && node.children.is_empty());
         assert!(node.children.is_empty() || node.children.len() == entries.len);
         assert!(entries.heads[..entries.len].is_sorted());
+        assert!(entries.heads[entries.len..].iter().all(|head| *head == UNUSED_HEAD));
         for child in &node.children {
             check_node(child, arena, false);
         }
@@ -471,6 +542,12 @@ mod tests {
 
     proptest! {
         #[test]
+        fn a_head_is_the_padded_bytes_after_the_prefix(key in keys(), shared in 0..24_usize) {
+            let padded = std::array::from_fn(|at| key.get(shared + at).copied().unwrap_or(0));
+            prop_assert_eq!(head(&key, shared), u64::from_be_bytes(padded));
+        }
+
+        #[test]
         fn a_tree_is_an_ordered_map_and_its_clones_stay_as_they_are(steps in steps(), sought in keys()) {
             let mut tree = Tree::default();
             let mut arena = Vec::new();
@@ -481,7 +558,14 @@ mod tests {
                     Step::Insert(key) => {
                         let slot = arena.len() as u32;
                         arena.push(key.clone());
-                        prop_assert_eq!(tree.insert(&arena, slot), model.insert(key, slot));
+                        let before = model.range(..key.clone()).next_back().map(|(_, slot)| *slot);
+                        prop_assert_eq!(tree.before(&arena, &key), before);
+                        let place = tree.place(&arena, &key);
+                        if let Place::After(neighbour) = place {
+                            prop_assert_eq!(Some(neighbour), before);
+                        }
+                        prop_assert_eq!(tree.insert(&arena, slot), place);
+                        prop_assert_eq!(place.taken(), model.insert(key, slot));
                     }
                     Step::Remove(key) => {
                         prop_assert_eq!(tree.remove(&arena, &key), model.remove(&key));
@@ -504,7 +588,7 @@ mod tests {
         let arena: Vec<_> = (0..1_000_u32).map(|number| number.to_be_bytes().to_vec()).collect();
         let mut tree = Tree::default();
         for slot in 0..1_000 {
-            assert_eq!(tree.insert(&arena, slot), None);
+            assert_eq!(tree.insert(&arena, slot).taken(), None);
         }
         assert_eq!(tree.begin().leaf.entries.len, NODE_MAX);
         assert_eq!(tree.seek(&arena, &500_u32.to_be_bytes()).slot(), Some(500));

@@ -4,64 +4,64 @@
 //! final overlay is the plan's changes. A range delete removes its keys from the overlay and is recorded as a clear.
 //! Clears apply first, so a key written after a range delete is in both a clear and the changes.
 
-use super::{Change, Latest, clears::Clears};
+use super::{Change, Latest, clears::Clears, overlay::Overlay};
 use crate::{
     CommitError, KeyRange, Stamp, Value, Write,
     planted::{self, Bug},
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
-use std::{collections::BTreeMap, ops::Bound};
 
-pub(super) struct Expansion<'a> {
+/// The cleared ranges and the changes of a commit with `writes`.
+pub(super) fn expand(
+    writes: Vec<Write>,
+    revision: u64,
+    time: Wall,
+    latest: &dyn Latest,
+) -> Result<(Vec<KeyRange>, Vec<Change>), CommitError> {
+    let overlay = Overlay::for_writes(writes.len());
+    let mut expansion = Expansion { revision, time, stamped: 0, latest, clears: None, overlay };
+    for write in writes {
+        expansion.apply(write)?;
+    }
+
+    let mut changes = expansion.overlay.into_changes();
+    let Some(clears) = expansion.clears else { return Ok((Vec::new(), changes)) };
+    if planted::is(Bug::ClearsLast) {
+        changes.retain(|change| !clears.contains(&change.key));
+    }
+    Ok((clears.into_ranges(), changes))
+}
+
+struct Expansion<'a> {
     revision: u64,
     time: Wall,
     stamped: u16,
     latest: &'a dyn Latest,
-    clears: Clears,
-    overlay: BTreeMap<Bytes, Option<Value>>,
+    /// Most commits have none, and even an empty map takes time to list and to drop.
+    clears: Option<Clears>,
+    overlay: Overlay,
 }
 
-impl<'a> Expansion<'a> {
-    pub(super) fn new(revision: u64, time: Wall, latest: &'a dyn Latest) -> Self {
-        let clears = Clears::default();
-        let overlay = BTreeMap::new();
-        Self { revision, time, stamped: 0, latest, clears, overlay }
-    }
-
-    pub(super) fn run(
-        mut self,
-        writes: Vec<Write>,
-    ) -> Result<(Vec<KeyRange>, Vec<Change>), CommitError> {
-        let single = writes.len() == 1;
-        for write in writes {
-            let change = match write {
-                Write::Put { key, value, expires_at } => self.put(key, value, expires_at),
-                Write::Delete { key } => Change { key, value: None },
-                Write::DeleteRange { range } => {
-                    self.clear(&range);
-                    continue;
-                }
-                Write::Add { key, delta } => self.add(key, delta)?,
-                Write::PutStamped { prefix, suffix, value, expires_at } => {
-                    let stamp = Stamp { revision: self.revision, index: self.stamped };
-                    self.stamped = self.stamped.saturating_add(1);
-                    let key = [&prefix[..], &stamp.to_bytes()[..], &suffix[..]].concat();
-                    self.put(key.into(), value, expires_at)
-                }
-            };
-            if single {
-                return Ok((Vec::new(), vec![change]));
+impl Expansion<'_> {
+    fn apply(&mut self, write: Write) -> Result<(), CommitError> {
+        let change = match write {
+            Write::Put { key, value, expires_at } => self.put(key, value, expires_at),
+            Write::Delete { key } => Change { key, value: None },
+            Write::DeleteRange { range } => {
+                self.clear(&range);
+                return Ok(());
             }
-            self.overlay.insert(change.key, change.value);
-        }
-
-        if planted::is(Bug::ClearsLast) {
-            let Self { clears, overlay, .. } = &mut self;
-            overlay.retain(|key, _| !clears.contains(key));
-        }
-        let change = |(key, value)| Change { key, value };
-        Ok((self.clears.into_ranges(), self.overlay.into_iter().map(change).collect()))
+            Write::Add { key, delta } => self.add(key, delta)?,
+            Write::PutStamped { prefix, suffix, value, expires_at } => {
+                let stamp = Stamp { revision: self.revision, index: self.stamped };
+                self.stamped = self.stamped.saturating_add(1);
+                let key = [&prefix[..], &stamp.to_bytes()[..], &suffix[..]].concat();
+                self.put(key.into(), value, expires_at)
+            }
+        };
+        self.overlay.insert(change);
+        Ok(())
     }
 
     /// A value that has already expired is never visible: the key is absent from this commit on.
@@ -74,7 +74,7 @@ impl<'a> Expansion<'a> {
     fn add(&self, key: Bytes, delta: i64) -> Result<Change, CommitError> {
         let before = match self.overlay.get(&key) {
             Some(seen) => seen.clone(),
-            None if self.clears.contains(&key) => None,
+            None if self.clears.as_ref().is_some_and(|clears| clears.contains(&key)) => None,
             None => self.latest.get(&key).map_err(CommitError::unreadable)?,
         };
         let (sum, expires_at) = match before {
@@ -95,13 +95,7 @@ impl<'a> Expansion<'a> {
             return;
         }
 
-        let start = Bound::Included(&range.start[..]);
-        let end = range.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-        let removed: Vec<Bytes> =
-            self.overlay.range::<[u8], _>((start, end)).map(|(key, _)| key.clone()).collect();
-        for key in &removed {
-            self.overlay.remove(key);
-        }
-        self.clears.add(range);
+        self.overlay.remove(&range);
+        self.clears.get_or_insert_default().add(range);
     }
 }

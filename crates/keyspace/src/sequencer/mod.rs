@@ -24,6 +24,7 @@ mod clears;
 mod expansion;
 mod expiry_index;
 mod ids;
+mod overlay;
 mod replicated;
 mod slice;
 mod window;
@@ -38,7 +39,7 @@ use crate::{
     planted::{self, Bug},
 };
 use bytes::Bytes;
-use expansion::Expansion;
+use expansion::expand;
 use expiry_index::ExpiryIndex;
 use ids::Ids;
 use outrigger_kernel::{Mono, Wall};
@@ -383,8 +384,7 @@ impl Sequencer {
             return Ok(Plan::empty(committed));
         }
 
-        let expansion = Expansion::new(self.revision + 1, self.time, latest);
-        let (clears, changes) = expansion.run(transaction.writes)?;
+        let (clears, changes) = expand(transaction.writes, self.revision + 1, self.time, latest)?;
         if clears.is_empty() && changes.is_empty() {
             return Ok(Plan::empty(self.last()));
         }

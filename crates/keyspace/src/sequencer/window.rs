@@ -123,7 +123,9 @@ impl Window {
     /// Evicts the commits that exceed the age or size limit.
     pub(super) fn forget(&mut self, now: Mono) {
         while let Some(oldest) = self.commits.front() {
-            let is_too_old = now.since(oldest.at) > TRANSACTION_AGE_MAX;
+            // In nanoseconds, which saves the division that makes a `Duration`.
+            let age_ns = now.0.saturating_sub(oldest.at.0);
+            let is_too_old = u128::from(age_ns) > TRANSACTION_AGE_MAX.as_nanos();
             if !is_too_old && self.bytes <= self.bytes_max {
                 break;
             }

@@ -1,10 +1,10 @@
 //! Index of an engine's watches by key, with one cell per watched range; see the head of [`super`].
 
-use super::slot::Slot;
+use super::{lengths::Lengths, slot::Slot};
 use crate::{KeyRange, hashing::Hashing};
 use bytes::Bytes;
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     fmt,
     ops::Bound,
     sync::Arc,
@@ -21,8 +21,7 @@ pub(super) struct WatchIndex {
     by_prefix: HashMap<Bytes, Vec<CellId>, Hashing>,
     /// The prefixes in order.
     prefixes: BTreeSet<Bytes>,
-    /// How many prefixes there are, by their length.
-    lengths: BTreeMap<usize, usize>,
+    lengths: Lengths,
     /// The cells that the current notification touches. A field so that the allocation is reused.
     touched: Vec<CellId>,
 }
@@ -72,7 +71,7 @@ impl WatchIndex {
             }
         };
         if self.prefixes.insert(prefix.clone()) {
-            *self.lengths.entry(prefix.len()).or_default() += 1;
+            self.lengths.add(&prefix);
         }
         self.by_prefix.entry(prefix).or_insert_with(|| Vec::with_capacity(1)).push(cell_id);
         cell_id
@@ -98,21 +97,16 @@ impl WatchIndex {
 
         self.by_prefix.remove(&prefix);
         self.prefixes.remove(&prefix);
-        if let Some(count) = self.lengths.get_mut(&prefix.len()) {
-            *count -= 1;
-            if *count == 0 {
-                self.lengths.remove(&prefix.len());
-            }
-        }
+        self.lengths.remove(&prefix);
     }
 
     pub(super) fn touch_key(&mut self, revision: u64, key: &[u8]) {
         let Self { cells, by_prefix, lengths, touched, .. } = self;
-        for (&length, _) in lengths.range(..=key.len()) {
-            for &cell_id in by_prefix.get(&key[..length]).into_iter().flatten() {
+        lengths.for_each_prefix(key, |prefix| {
+            for &cell_id in by_prefix.get(prefix).into_iter().flatten() {
                 touch(cells, touched, cell_id, revision, |range| range.contains(key));
             }
-        }
+        });
     }
 
     /// A range can overlap a prefix if its start begins with the prefix, or if the prefix lies in the range.
@@ -123,15 +117,17 @@ impl WatchIndex {
 
         let Self { cells, by_prefix, prefixes, lengths, touched, .. } = self;
         let start = &cleared.start[..];
-        let above =
-            lengths.range(..start.len()).filter_map(|(&length, _)| by_prefix.get(&start[..length]));
+        let mut touch_prefix = |prefix: &[u8]| {
+            for &cell_id in by_prefix.get(prefix).into_iter().flatten() {
+                touch(cells, touched, cell_id, revision, |range| {
+                    !range.is_empty() && range.intersects(cleared)
+                });
+            }
+        };
+        lengths.for_each_prefix(start, &mut touch_prefix);
         let end = cleared.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-        let inside = prefixes.range::<[u8], _>((Bound::Included(start), end));
-        let inside = inside.filter_map(|prefix| by_prefix.get(prefix));
-        for &cell_id in above.chain(inside).flatten() {
-            touch(cells, touched, cell_id, revision, |range| {
-                !range.is_empty() && range.intersects(cleared)
-            });
+        for inside in prefixes.range::<[u8], _>((Bound::Excluded(start), end)) {
+            touch_prefix(inside);
         }
     }
 

@@ -69,10 +69,12 @@ impl MoveFence {
 
     /// The stand-ins in use. Fails for good once one has moved.
     fn stand_ins(&self) -> Result<Vec<Arc<StandIn>>, ReadError> {
-        match self.moved.get() {
-            Some(name) => Err(refusal(name)),
-            None => Ok(self.stand_ins.load().iter().filter_map(Weak::upgrade).collect()),
+        if let Some(name) = self.moved.get() {
+            return Err(refusal(name));
         }
+        let all = self.stand_ins.load();
+        // Most processes have none, and every read and commit asks.
+        Ok(if all.is_empty() { Vec::new() } else { all.iter().filter_map(Weak::upgrade).collect() })
     }
 }
 
