@@ -190,8 +190,17 @@ fn context(trace: Option<&pb::TraceContext>) -> Option<TraceContext> {
 
 /// The context of a stored span and the id of its parent span, if the trace is sampled.
 fn sampled(trace: Option<&pb::TraceContext>) -> Option<(TraceContext, Option<u64>)> {
+    // Most traces are not sampled, which their flags show without parsing the ids.
+    if has_no_flags(&trace?.trace_parent) {
+        return None;
+    }
     let context = context(trace).filter(|context| context.sampled)?;
     Some((context, u64::from_str_radix(&trace?.span_id, 16).ok()))
+}
+
+/// Whether `trace_parent` is of version 0, which ends with its flags, and has none set.
+fn has_no_flags(trace_parent: &str) -> bool {
+    trace_parent.starts_with("00-") && trace_parent.ends_with("-00")
 }
 
 impl Observer for Telemetry {
@@ -298,5 +307,19 @@ impl Observer for Telemetry {
             [action.operation(), action.kind()],
             is_allowed,
         );
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_span_is_sampled_if_its_parsed_context_is() {
+    let ids = "4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7";
+    for version in ["00", "01", " 00", "ff", ""] {
+        for end in ["00", "01", "02", "03", "01-00", "00-01", "01 ", ""] {
+            let trace_parent = format!("{version}-{ids}-{end}");
+            let parsed = TraceContext::parse(&trace_parent).filter(|context| context.sampled);
+            let trace = pb::TraceContext { trace_parent, ..pb::TraceContext::default() };
+            assert_eq!(sampled(Some(&trace)).map(|(context, _)| context), parsed, "{trace:?}");
+        }
     }
 }

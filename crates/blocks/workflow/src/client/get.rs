@@ -58,10 +58,10 @@ impl Workflows {
         until: Until,
         with_input: bool,
     ) -> Result<Option<Found>, WorkflowError> {
-        let Some((mut instance, snapshot)) = self.read_when(id, until).await? else {
+        let keys = Keys::new(&self.hub().engine, id);
+        let Some((mut instance, snapshot)) = self.read_when(&keys, until).await? else {
             return Ok(None);
         };
-        let keys = Keys::new(&self.hub().engine, id);
         instance.fetch_details(&*snapshot, &keys).await?;
         let input = if with_input { input(&*snapshot, &keys).await? } else { None };
         Ok(Some(Found { instance, input }))
@@ -72,24 +72,24 @@ impl Workflows {
     /// # Errors
     /// When the store cannot be read.
     pub async fn outline(&self, id: &str, until: Until) -> Result<Option<Instance>, WorkflowError> {
-        Ok(self.read_when(id, until).await?.map(|(instance, _)| instance))
+        let keys = Keys::new(&self.hub().engine, id);
+        Ok(self.read_when(&keys, until).await?.map(|(instance, _)| instance))
     }
 
     /// The record of an instance once `until` holds, and the snapshot that it is from.
     async fn read_when(
         &self,
-        id: &str,
+        keys: &Keys,
         until: Until,
     ) -> Result<Option<(Instance, Arc<dyn Snapshot>)>, WorkflowError> {
         let space = &self.hub().space;
-        let keys = Keys::new(&self.hub().engine, id);
         // In most cases the instance is running already.
         let mut range = keys.watch_range(until, Some(OrchestrationStatus::Running));
         let mut changes = (until != Until::Now).then(|| space.watch(range.clone()));
         let mut may_appear = until != Until::Now;
         loop {
             let snapshot = space.snapshot(Level::Linearizable).await?;
-            let found = current_record(&*snapshot, &keys).await?;
+            let found = current_record(&*snapshot, keys).await?;
             self.hub().access.authorize_for(Action::Get, found.as_ref()).await?;
             let status = found.as_ref().map(Instance::status);
             match found {

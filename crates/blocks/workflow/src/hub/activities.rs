@@ -4,6 +4,7 @@
 //! activity that this process has started: either it is in flight, or the runner has its result.
 
 use crate::workers::REFUSALS_MAX;
+use foldhash::fast::RandomState;
 use outrigger_proto::workflows::HistoryEvent;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
@@ -11,11 +12,14 @@ use std::collections::{BTreeSet, HashMap};
 /// The maximum number of oversized activities whose refusals are counted.
 const OVERSIZED_MAX: usize = 1_024;
 
+/// The run id and number of each activity of one instance.
+type OfInstance = BTreeSet<(String, i32)>;
+
 /// The activities that this process has started.
 #[derive(Default)]
 pub(crate) struct Activities {
-    /// By instance, the run id and number of those in flight.
-    in_flight: Mutex<HashMap<String, BTreeSet<(String, i32)>>>,
+    /// By instance, those in flight.
+    in_flight: Mutex<HashMap<String, OfInstance, RandomState>>,
     /// By execution id, how often a worker has closed its stream over an oversized activity.
     refusals: Mutex<HashMap<String, u32>>,
     /// Held by the activity that runs in isolation, since it has often lost its worker.

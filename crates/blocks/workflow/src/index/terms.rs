@@ -11,6 +11,8 @@ use crate::record::{Instance, WaitKind, listed, name_hash};
 use outrigger_proto::workflows::OrchestrationStatus;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+const USUAL_TERMS: usize = 8;
+
 fn status(status: OrchestrationStatus) -> u64 {
     hash(&["status", name_of_status(status)])
 }
@@ -53,7 +55,11 @@ fn labels<'a>(
     tags: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Vec<u64> {
     let tags = tags.into_iter().map(|(name, value)| hash(&["tag", name, value]));
-    name.map(|name| hash(&["name", name])).into_iter().chain(tags).collect()
+    // With room for the terms that a usual instance has besides.
+    let mut terms = Vec::with_capacity(USUAL_TERMS);
+    terms.extend(name.map(|name| hash(&["name", name])));
+    terms.extend(tags);
+    terms
 }
 
 /// Whether the instances with this status are also indexed by status and label together. Without that, a search for the few

@@ -15,6 +15,7 @@ use crate::{
     turn::Outgoing,
     workers::{Class, Kind},
 };
+use foldhash::fast::RandomState;
 use outrigger_keyspace::StoreFault;
 use outrigger_work::planted::Bug;
 use std::{
@@ -24,6 +25,9 @@ use std::{
 
 /// How many activities of one class an instance offers at a time.
 const OFFERS_MAX: usize = 64;
+
+/// The event numbers of activities.
+type Numbers = HashSet<i32, RandomState>;
 
 impl Runner {
     /// Brings the claims up to date in a commit of their own; `None` if they are.
@@ -51,7 +55,7 @@ impl Runner {
     }
 
     /// Whether `record` has an activity that is not `taken`, and that this process may run.
-    fn has_unclaimed(&self, record: &Instance, taken: &HashSet<i32>) -> bool {
+    fn has_unclaimed(&self, record: &Instance, taken: &Numbers) -> bool {
         let is_open = |number| number != TURN && !taken.contains(&number);
         if self.is_owner() {
             return taken.len() < record.activities.len();
@@ -61,19 +65,15 @@ impl Runner {
 
     /// Removes the claims that are over: those of activities that have ended, that this process no longer runs, or whose
     /// process has gone. Returns the activities that must not be started, since they are claimed or have a result.
-    pub(super) fn release_claims(
-        &self,
-        record: &mut Instance,
-        commit: &mut Commit,
-    ) -> HashSet<i32> {
-        let pending: HashSet<i32> = record.activities.iter().copied().collect();
+    pub(super) fn release_claims(&self, record: &mut Instance, commit: &mut Commit) -> Numbers {
+        let pending: Numbers = record.activities.iter().copied().collect();
         record.offers.retain(|offer| offer.number == TURN || pending.contains(&offer.number));
         record.interruptions.retain(|number, _| pending.contains(number));
         if record.activities.is_empty() && !Bug::RefuseIdAfterEnd.is_planted() {
             record.claims.clear();
         }
         if record.activities.is_empty() {
-            return HashSet::new();
+            return Numbers::default();
         }
 
         let hub = &self.hub;
@@ -82,7 +82,7 @@ impl Runner {
         let finished = new.filter_map(|new| activity_of(&new.event));
         let is_known =
             |number: &i32| pending.contains(number) && !Bug::RepeatFinishedActivity.is_planted();
-        let mut taken: HashSet<i32> = finished.filter(is_known).collect();
+        let mut taken: Numbers = finished.filter(is_known).collect();
         let session = hub.ownership.session();
         let running = hub.activities.in_flight(id, &record.run);
         for claim in &mut record.claims {
@@ -122,7 +122,7 @@ impl Runner {
     pub(super) fn add_claims(
         &mut self,
         record: &mut Instance,
-        taken: &HashSet<i32>,
+        taken: &Numbers,
         commit: &mut Commit,
     ) {
         self.are_activities_settled = true;
@@ -136,7 +136,7 @@ impl Runner {
         }
 
         let running = self.hub.activities.in_flight(&self.keys.instance, &record.run);
-        let pending: HashSet<i32> = record.activities.iter().copied().collect();
+        let pending: Numbers = record.activities.iter().copied().collect();
         // Those that still run here, although their claims were taken away.
         let unclaimed = |number: &i32| {
             pending.contains(number) && !taken.contains(number) && self.may_run(record, *number)

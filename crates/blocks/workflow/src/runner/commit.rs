@@ -10,6 +10,7 @@ use crate::{
     events::decoded,
     extension::REPEATED,
     hub::Signal,
+    index::Indexed,
     record::Instance,
     tables::{Batch, INBOX, Keys, put},
     transaction::COMMIT_WITHIN,
@@ -17,15 +18,18 @@ use crate::{
     workers::Ticket,
 };
 use bytes::Bytes;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::{
     Direction, StoreFault, TransactError, Tx, Write, accepted::continuing,
     limits::TRANSACTION_AGE_MAX,
 };
-use outrigger_proto::workflows::history_event::EventType;
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::Slot;
 use prost::Message as _;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{mem::take, sync::Arc, time::Duration};
+
+/// Room for the writes of a usual turn, so that their list need not grow.
+const USUAL_WRITES: usize = 8;
 
 /// A change of one instance, with the messages that it sends.
 #[derive(Default)]
@@ -77,21 +81,33 @@ impl Runner {
 
     /// Commits, and brings the state in memory up to date. Returns `false` if the store had changed meanwhile, which
     /// the next step reads again.
-    pub(super) async fn commit(&mut self, mut commit: Commit) -> Result<bool, StoreFault> {
+    ///
+    /// Boxed, so that the futures of its many callers stay small.
+    pub(super) fn commit(&mut self, mut commit: Commit) -> BoxFuture<'_, Result<bool, StoreFault>> {
+        Box::pin(async move { self.commit_appending(&mut commit, &[]).await })
+    }
+
+    /// The same for a commit whose events, `appended`, are the last of the history in memory. It uses `commit` up.
+    pub(super) async fn commit_appending(
+        &mut self,
+        commit: &mut Commit,
+        appended: &[HistoryEvent],
+    ) -> Result<bool, StoreFault> {
         let is_needed = commit.record.as_ref().or(self.record()).is_some_and(Instance::needs_owner);
         let to_itself = commit
             .outgoing
             .iter()
             .any(|out| out.instance == self.keys.instance && out.engine == self.keys.engine);
         let keeps_mark = is_needed || commit.keeps_mark || to_itself || !self.inbox.is_empty();
-        let (slots, woken) = self.complete(&mut commit, keeps_mark);
-        if commit.is_fenced && !slots.contains_key(&self.keys.slot) {
+        let indexed = commit.record.as_ref().map(Instance::indexed);
+        let (slots, woken) = self.complete(commit, indexed.as_ref(), keeps_mark);
+        if commit.is_fenced && slots.iter().all(|slot| slot.number != self.keys.slot) {
             self.invalidate();
             return Ok(false);
         }
 
         let deadline = Deadline::after(&**self.hub.world(), COMMIT_WITHIN);
-        let body = |tx| self.transact(tx, &commit, &slots, keeps_mark);
+        let body = |tx| self.transact(tx, commit, &slots, keeps_mark);
         let committed = if self.is_starting_from_inbox() {
             Box::pin(continuing(self.hub.space.transact(deadline, body))).await
         } else {
@@ -115,8 +131,8 @@ impl Runner {
         };
         self.inbox.is_marked = keeps_mark || has_unread;
         self.is_stale |= has_unread || self.inbox.has_backlog && !commit.rows.is_empty();
-        if let (Some(record), Some(loaded)) = (commit.record, &mut self.loaded) {
-            loaded.indexed = Some(record.indexed());
+        if let (Some(record), Some(loaded)) = (commit.record.take(), &mut self.loaded) {
+            loaded.indexed = indexed;
             loaded.is_needed = is_needed;
             loaded.record = record;
             self.revision = committed.revision;
@@ -126,24 +142,27 @@ impl Runner {
         }
 
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
-        self.dispatch(commit.started)?;
+        self.dispatch(take(&mut commit.started), appended)?;
         Ok(true)
     }
 
-    /// Adds the writes that follow from the rest of `commit`. Returns the slots whose fences it carries, and their
-    /// instances that get messages. Those are woken from here, and the instances of other slots by a notice.
+    /// Adds the writes that follow from the rest of `commit`. `indexed` is the place of its record.
+    ///
+    /// Returns the slots whose fences it carries, in order, and their instances that get messages. Those are woken from here, and the
+    /// instances of other slots by a notice.
     fn complete(
         &self,
         commit: &mut Commit,
+        indexed: Option<&Indexed>,
         keeps_mark: bool,
-    ) -> (BTreeMap<u32, Arc<Slot>>, Vec<String>) {
+    ) -> (Vec<Arc<Slot>>, Vec<String>) {
         let keys = &self.keys;
-        let mut writes = Vec::new();
+        let mut writes = Vec::with_capacity(USUAL_WRITES);
         if let (Some(record), Some(loaded)) = (&commit.record, &self.loaded) {
             if let Some(Unstored { cleanup, row }) =
                 self.creating.as_ref().and_then(|creating| creating.unstored.clone())
             {
-                writes = cleanup;
+                writes.extend(cleanup);
                 if record.is_new && record.run == loaded.record.run {
                     writes.extend(self.creation_writes(record));
                 }
@@ -155,7 +174,7 @@ impl Runner {
             if !record.has_same_offers(&loaded.record) {
                 writes.push(keys.offers_write(record));
             }
-            writes.extend(keys.index_writes(loaded.indexed.clone(), Some(record.indexed())));
+            keys.add_index_writes(loaded.indexed.as_ref(), indexed, &mut writes);
 
             let before = (!self.is_unstored()).then_some(&loaded.record);
             writes.extend(self.hub.documents.flows.writes(keys, before, record));
@@ -173,8 +192,7 @@ impl Runner {
             writes.push(keys.notice_write());
         }
 
-        let mut slots: BTreeMap<_, _> =
-            owned_slot.into_iter().map(|slot| (slot.number, slot)).collect();
+        let mut slots = Vec::from_iter(owned_slot);
         let mut woken = Vec::new();
         for Outgoing { engine, instance, mut message } in commit.outgoing.drain(..) {
             if engine != keys.engine {
@@ -187,7 +205,10 @@ impl Runner {
             if engine == keys.engine
                 && let Some(slot) = self.hub.ownership.slot(to.slot)
             {
-                slots.insert(to.slot, slot);
+                match slots.binary_search_by_key(&to.slot, |known| known.number) {
+                    Ok(at) => slots[at] = slot,
+                    Err(at) => slots.insert(at, slot),
+                }
                 woken.push(instance);
             } else {
                 writes.push(to.notice_write());
@@ -210,7 +231,7 @@ impl Runner {
         &self,
         tx: Tx,
         commit: &Commit,
-        slots: &BTreeMap<u32, Arc<Slot>>,
+        slots: &[Arc<Slot>],
         keeps_mark: bool,
     ) -> Result<bool, TransactError<Failure>> {
         let changed = || Err(TransactError::Refused(Failure::Changed));
@@ -234,7 +255,7 @@ impl Runner {
         {
             return changed();
         }
-        for slot in slots.values() {
+        for slot in slots {
             if !slot.fence.holds(&tx).await? {
                 return Err(TransactError::Refused(Failure::Fenced(Arc::clone(slot))));
             }
@@ -276,25 +297,36 @@ impl Runner {
     }
 
     /// Hands claimed activities to workers. Each is given by the index of its event in the history.
-    fn dispatch(&self, started: Vec<(usize, Ticket)>) -> Result<(), StoreFault> {
+    fn dispatch(
+        &self,
+        started: Vec<(usize, Ticket)>,
+        appended: &[HistoryEvent],
+    ) -> Result<(), StoreFault> {
         let Some(loaded) = &self.loaded else { return Ok(()) };
         let engine = &self.keys.engine;
         let id = &self.keys.instance;
         let record = &loaded.record;
         let past = loaded.events.as_ref().map_or(&[][..], |events| &events.past);
         for (at, ticket) in started {
-            let Some(event) = past.get(at).map(decoded).transpose()? else { continue };
-            let Some(EventType::TaskScheduled(task)) = event.event_type else { continue };
+            let Some(encoded) = past.get(at) else { continue };
+            // Most activities start with the turn that schedules them, and a copy of an event is cheaper than decoding it.
+            let event = match appended.len().checked_sub(past.len() - at) {
+                Some(index) => appended[index].clone(),
+                None => decoded(encoded)?,
+            };
+            debug_assert_eq!(event, decoded(encoded)?);
+            let HistoryEvent { event_id: number, timestamp, event_type, .. } = event;
+            let Some(EventType::TaskScheduled(task)) = event_type else { continue };
             let history =
                 propagated_history(engine, id, record, task.history_propagation_scope, past, &[]);
-            let mut request = attempt::request((id, &record.run), event.event_id, task, history);
-            let mut interruptions = record.interruptions.get(&event.event_id).copied().unwrap_or(0);
+            let mut request = attempt::request((id, &record.run), number, task, history);
+            let mut interruptions = record.interruptions.get(&number).copied().unwrap_or(0);
             // An extension decides by itself what follows an interruption.
             if self.hub.extension().is_some() && interruptions > 0 {
                 interruptions = 0;
                 request.version = Some(REPEATED.to_owned());
             }
-            attempt::start_activity(&self.hub, id, ticket, request, event.timestamp, interruptions);
+            attempt::start_activity(&self.hub, id, ticket, request, timestamp, interruptions);
         }
         Ok(())
     }

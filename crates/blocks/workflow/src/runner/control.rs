@@ -28,9 +28,6 @@ const PURGE_DELAY_MAX_US: u64 = 3_600_000_000;
 impl Runner {
     /// Applies the next control event; `None` if there is none.
     pub(super) async fn apply_control(&mut self) -> Result<Option<Next>, StoreFault> {
-        if self.inbox.controls.is_empty() {
-            return Ok(None);
-        }
         let Some(loaded) = &self.loaded else {
             return Ok(None);
         };

@@ -72,12 +72,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Starts the runner of `instance`.
 pub(crate) fn spawn_runner(hub: &Arc<Hub>, instance: &str, mailbox: Mailbox) {
-    let runner = Runner::new(Arc::clone(hub), instance, mailbox);
-    drop(hub.world().spawn("workflow", Box::pin(runner.run())));
+    let mut runner = Runner::new(Arc::clone(hub), instance, mailbox);
+    // An `async fn` that took the runner by value would have room for it twice.
+    drop(hub.world().spawn("workflow", Box::pin(async move { runner.run().await })));
 }
 
 impl Runner {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         loop {
             while let Ok(signal) = self.signals.try_recv() {
                 self.handle(*signal);
@@ -103,24 +104,27 @@ impl Runner {
         }
     }
 
+    /// Its rare branches are boxed, since the future of every runner has room for the largest one.
     async fn step(&mut self) -> Result<Next, StoreFault> {
         if self.is_stale {
             self.refresh().await?;
         }
         if self.loaded.is_none() && self.inbox.request.is_some() {
-            return self.serve().await;
+            return Box::pin(self.serve()).await;
         }
         self.pass_on_reports().await?;
         if self.creating.is_none() && self.has_start_request() {
-            return self.begin().await;
+            return Box::pin(self.begin()).await;
         }
 
         Sealed::refuse(self.record().and_then(|record| record.sealed.as_deref()))?;
         self.screen_inbox().await?;
         if self.record().is_none_or(Instance::has_ended) {
-            return self.after_end().await;
+            return Box::pin(self.after_end()).await;
         }
-        if let Some(next) = self.apply_control().await? {
+        if !self.inbox.controls.is_empty()
+            && let Some(next) = Box::pin(self.apply_control()).await?
+        {
             return Ok(next);
         }
         if let Some(next) = self.enter_flow().await? {
@@ -131,7 +135,9 @@ impl Runner {
         {
             return Ok(next);
         }
-        if let Some(next) = self.decline_activity().await? {
+        if self.results.iter().any(|result| result.is_unknown)
+            && let Some(next) = Box::pin(self.decline_activity()).await?
+        {
             return Ok(next);
         }
         if self.record().is_some_and(|record| !record.gaps().is_empty())
@@ -146,9 +152,11 @@ impl Runner {
             return self.create_without_turn().await;
         }
         if !self.results.is_empty() {
-            return self.store_results().await;
+            return Box::pin(self.store_results()).await;
         }
-        if let Some(next) = self.start_activities().await? {
+        if !self.are_activities_settled
+            && let Some(next) = Box::pin(self.start_activities()).await?
+        {
             return Ok(next);
         }
         self.tidy().await
@@ -199,4 +207,15 @@ impl Runner {
             self.hub.world().sleep(RETRY_DELAY).await;
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn the_future_of_a_runner_is_small() {
+    fn size_of_future<'a, F>(_: impl FnOnce(&'a mut Runner) -> F) -> usize {
+        size_of::<F>()
+    }
+    // It is copied whenever an instance wakes up.
+    let bytes = size_of::<Runner>() + size_of_future(Runner::run);
+    assert!(bytes < 8_000, "{bytes}");
 }

@@ -10,26 +10,39 @@ use crate::{
     turn::Turn,
 };
 use bytes::Bytes;
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Level, StoreFault, Write};
-use outrigger_proto::workflows::HistoryEvent;
+use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use prost::Message as _;
+use std::mem::take;
 
 impl Runner {
     /// Commits a turn as part of `commit`. `encoded` is the encoding of its first events. Returns `false` if the
     /// instance had changed meanwhile.
-    pub(super) async fn save(
-        &mut self,
-        turn: Turn,
-        encoded: &[Bytes],
+    ///
+    /// Boxed, and its parts borrow the large arguments, so that no future has room for them more than once.
+    pub(super) fn save<'a>(
+        &'a mut self,
+        mut turn: Turn,
+        encoded: &'a [Bytes],
         mut commit: Commit,
+    ) -> BoxFuture<'a, Result<bool, StoreFault>> {
+        Box::pin(async move { self.commit_turn(&mut turn, encoded, &mut commit).await })
+    }
+
+    async fn commit_turn(
+        &mut self,
+        turn: &mut Turn,
+        encoded: &[Bytes],
+        commit: &mut Commit,
     ) -> Result<bool, StoreFault> {
-        let Turn { mut record, events, outgoing, mut timers, cleared, next_run, unawaited } = turn;
-        commit.outgoing.extend(outgoing);
-        if let Some(run) = unawaited {
-            if self.hub.keeps_events(&record) {
-                self.store_unseen_results(&run, &mut commit);
+        let Turn { record, events, outgoing, timers, cleared, next_run, unawaited } = turn;
+        commit.outgoing.append(outgoing);
+        if let Some(run) = unawaited.take() {
+            if self.hub.keeps_events(record) {
+                self.store_unseen_results(&run, commit);
             }
-            self.detach_activities(*run, &events, &mut commit)?;
+            self.detach_activities(*run, events, commit)?;
         }
 
         let is_first = self.record().is_some_and(|before| before.started_us < record.started_us);
@@ -38,15 +51,16 @@ impl Runner {
         let bytes = past_bytes + encoded.iter().map(Bytes::len).sum::<usize>();
         if is_first && record.derived_tags.is_empty() {
             // The process that has created the instance may have had no document for it.
-            self.hub.documents.derive_tags(&mut record, &events);
+            self.hub.documents.derive_tags(record, events);
         }
 
-        self.hub.documents.derive_tags(&mut record, &next_run);
-        if next_run.is_empty() {
-            self.list_children(&mut record, &events, &mut commit);
-            self.append(&mut record, &events, encoded, &mut commit);
+        self.hub.documents.derive_tags(record, next_run);
+        let is_appended = next_run.is_empty();
+        if is_appended {
+            self.list_children(record, events, commit);
+            self.append(record, events, encoded, commit);
         } else {
-            self.continue_as_new(&events, next_run, &mut commit).await?;
+            Box::pin(self.continue_as_new(events, take(next_run), commit)).await?;
             record.events = 0;
         }
 
@@ -64,20 +78,20 @@ impl Runner {
             .writes
             .extend(deleted.chain(timers.iter().map(|timer| self.keys.timer_write(*timer))));
         if is_first || record.has_ended() {
-            record.keeps_id = self.hub.keeps_id(&record);
+            record.keeps_id = self.hub.keeps_id(record);
         }
 
         let was_noted = self.record().is_some_and(|before| before.custom_status.is_some());
-        commit.writes.extend(extension_writes(&self.hub, &self.keys, was_noted, &mut record));
-        commit.writes.extend(announce(&self.hub, &self.keys.instance, &mut record, is_first));
+        commit.writes.extend(extension_writes(&self.hub, &self.keys, was_noted, record));
+        commit.writes.extend(announce(&self.hub, &self.keys.instance, record, is_first));
 
-        let taken = self.release_claims(&mut record, &mut commit);
+        let taken = self.release_claims(record, commit);
         if commit.is_fenced {
-            self.add_claims(&mut record, &taken, &mut commit);
+            self.add_claims(record, &taken, commit);
         }
-        self.summarize(&mut record, &events);
-        commit.record = Some(record);
-        if !self.commit(commit).await? {
+        self.summarize(record, events);
+        commit.record = Some(take(record));
+        if !self.commit_appending(commit, if is_appended { events } else { &[] }).await? {
             return Ok(false);
         }
 
@@ -86,7 +100,7 @@ impl Runner {
                 observer.started(record);
             }
             if !encoded.is_empty() {
-                observer.turn_ended(record, bytes, &events);
+                observer.turn_ended(record, bytes, events);
             }
             if record.has_ended() {
                 observer.ended(&self.keys.instance, record);
@@ -122,9 +136,10 @@ impl Runner {
         }
         let Some(loaded) = &mut self.loaded else { return };
 
-        // Only the first event has been changed since it was encoded.
+        // Only the first event may have been changed since it was encoded: it gets the version of the code, if there is one.
+        let has_no_version = |event: &HistoryEvent| matches!(&event.event_type, Some(EventType::WorkflowStarted(started)) if started.version.is_none());
         let encoded = events.iter().enumerate().map(|(at, event)| match encoded.get(at) {
-            Some(encoded) if at > 0 => encoded.clone(),
+            Some(encoded) if at > 0 || has_no_version(event) => encoded.clone(),
             _ => event.encode_to_vec().into(),
         });
         let batch = Batch { events: encoded.collect() };

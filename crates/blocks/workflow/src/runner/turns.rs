@@ -20,7 +20,7 @@ use outrigger_proto::workflows::{
 };
 use outrigger_work::planted::Bug;
 use prost::Message;
-use std::{future::pending, pin::pin, sync::Arc, time::Duration};
+use std::{future::pending, mem::take, pin::pin, sync::Arc, time::Duration};
 
 /// How long the creation of an instance is delayed, so that it can share a commit with the first turn.
 const CREATE_DELAY: Duration = Duration::from_millis(30);
@@ -90,9 +90,9 @@ impl Runner {
         self.reading = None;
         self.pace = None;
         self.retries = false;
-        if let Some(input) = self.input() {
+        if let Some(mut input) = self.input() {
             let begun = self.hub.world().mono();
-            Box::pin(self.run_turn(ticket, input)).await?;
+            self.run_turn(ticket, &mut input).await?;
             self.pause_after_turn(self.hub.world().mono().since(begun)).await;
         }
         Ok(Some(Next::Again))
@@ -111,7 +111,8 @@ impl Runner {
 
     /// Whether this process has a turn to run for the instance. Events wait while it is suspended or stalled.
     fn has_turn(&self, record: &Instance) -> bool {
-        let now_us = self.hub.now_us();
+        // Only timers are compared with the time, and most instances have none.
+        let now_us = if record.timers.is_empty() { 0 } else { self.hub.now_us() };
         let is_early = |timer: &PendingTimer| timer.number == START_TIMER && timer.due_us > now_us;
         let is_declined = record
             .offer(TURN)
@@ -132,13 +133,17 @@ impl Runner {
 
     /// Collects the new events in the order in which they happened, so that an event that came after its timeout is late
     /// even if there was no worker.
-    fn input(&self) -> Option<Input> {
+    fn input(&self) -> Option<Box<Input>> {
         let loaded = self.loaded.as_ref()?;
         let mut record = loaded.record.clone();
         let now_us = self.hub.now_us();
         let time = |event: &HistoryEvent| time_of(event).min(now_us);
-        let mut events = vec![turn_started(now_us)];
-        events.extend(loaded.events.as_ref()?.start.iter().cloned());
+        let start = &loaded.events.as_ref()?.start;
+        // With room for the start of the turn, and for the event of one action.
+        let mut events =
+            Vec::with_capacity(start.len() + self.inbox.events.len() + self.results.len() + 2);
+        events.push(turn_started(now_us));
+        events.extend(start.iter().cloned());
 
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
         let mut new = Vec::new();
@@ -165,17 +170,18 @@ impl Runner {
         }
 
         events.extend(timers.map(|timer| timer.fired(now_us)));
-        Some(Input {
+        Some(Box::new(Input {
             record,
             events,
             fired,
             consumed_events: self.inbox.events.len(),
             consumed_results: results.len(),
-        })
+        }))
     }
 
-    async fn run_turn(&mut self, mut ticket: Ticket, input: Input) -> Result<(), StoreFault> {
-        let Input { mut record, events, fired, consumed_events, consumed_results } = input;
+    async fn run_turn(&mut self, mut ticket: Ticket, input: &mut Input) -> Result<(), StoreFault> {
+        let Input { ref mut record, ref mut events, ref fired, consumed_events, consumed_results } =
+            *input;
         let is_empty = events.len() == 1 && !record.needs_turn && !record.is_stalled;
         if is_empty {
             let commit = self.consume(consumed_events);
@@ -183,7 +189,7 @@ impl Runner {
             return self.commit(commit).await.map(drop);
         }
         let encoded: Vec<Bytes> = events.iter().map(|event| event.encode_to_vec().into()).collect();
-        let outcome = self.ask_workers(&mut ticket, &record, &encoded).await?;
+        let outcome = self.ask_workers(&mut ticket, record, &encoded).await?;
 
         // The worker and the limits are free for others during the commit; the memory is not.
         let _memory = ticket.memory.take();
@@ -203,13 +209,8 @@ impl Runner {
             Outcome::TooLarge(bytes) => {
                 self.refusals += 1;
                 self.refused_at = self.hub.world().mono();
-                let is_last = self.refusals >= REFUSALS_MAX || record.is_stalled;
-                if is_last && let Some(mut stored) = self.record().cloned() {
-                    self.retries = false;
-                    // It is not offered, since it would end the streams of all workers.
-                    stored.withdraw(TURN);
-                    let stall = stalled(StalledReason::PayloadSizeExceeded, too_large(bytes));
-                    return Box::pin(self.hold(stored, Some(stall))).await;
+                if self.refusals >= REFUSALS_MAX || record.is_stalled {
+                    return Box::pin(self.stall_oversized(bytes)).await;
                 }
                 return Ok(());
             }
@@ -219,26 +220,29 @@ impl Runner {
             }
         };
 
-        let mut commit = self.consume(consumed_events);
-        let rows = commit.rows.clone();
-        let mut turn =
-            self.with_context(|context| conclude(context, record.clone(), events, response));
-        turn.cleared.extend(&fired);
-        if self.overlooks_signals(&turn, &mut commit) {
-            return Ok(());
-        }
+        // In a block, so that the future needs no room for the turn and its commit.
+        let (rows, saving) = {
+            let mut commit = self.consume(consumed_events);
+            let mut turn = self
+                .with_context(|context| conclude(context, record.clone(), take(events), response));
+            turn.cleared.extend(fired);
+            if self.overlooks_signals(&turn, &mut commit) {
+                return Ok(());
+            }
+            (commit.rows.clone(), self.save(turn, &encoded, commit))
+        };
 
-        let mut saved = self.save(turn, &encoded, commit).await;
+        let mut saved = saving.await;
         if let Err(StoreFault::Refused(error)) = saved {
             // The store would refuse every retry, so the workflow fails.
             let events = encoded.iter().map(decoded).collect::<Result<_, _>>()?;
             let why = format!("the result of the workflow turn cannot be saved: {error}");
-            let mut turn = self.with_context(|context| {
-                let mut turn = Turn::begin(context, record, events);
+            let turn = self.with_context(|context| {
+                let mut turn = Turn::begin(context, take(record), events);
                 turn.fail(context, "OutriggerRefused", why);
+                turn.cleared.extend(fired);
                 turn
             });
-            turn.cleared.extend(&fired);
             saved = self.save(turn, &encoded, Commit { rows, ..Commit::default() }).await;
         }
 
@@ -248,6 +252,16 @@ impl Runner {
             self.retries = true;
         }
         Ok(())
+    }
+
+    /// Stalls the instance, whose turn has more `bytes` than the workers accept.
+    async fn stall_oversized(&mut self, bytes: usize) -> Result<(), StoreFault> {
+        let Some(mut stored) = self.record().cloned() else { return Ok(()) };
+        self.retries = false;
+        // It is not offered, since it would end the streams of all workers.
+        stored.withdraw(TURN);
+        let stall = stalled(StalledReason::PayloadSizeExceeded, too_large(bytes));
+        self.hold(stored, Some(stall)).await
     }
 
     /// Keeps an instance that takes signals from ending with events in its inbox. Returns whether some have been read during `turn`,
@@ -307,10 +321,10 @@ impl Runner {
                 biased;
                 outcome = &mut outcome => return outcome,
                 () = elapsed(&mut creation) => {
-                    if !self.create().await? {
+                    if !Box::pin(self.create()).await? {
                         return Ok(Outcome::Abandoned);
                     }
-                    if !std::mem::take(&mut is_held) {
+                    if !take(&mut is_held) {
                         self.created(Ok(()));
                     }
                     creation = self.creating.is_some().then(|| world.sleep(FIRST_TURN_TIMEOUT));
@@ -327,7 +341,7 @@ impl Runner {
                 }
                 Some(signal) = self.signals.recv() => self.handle(*signal),
             }
-            if !self.attend_during_turn().await? {
+            if !Box::pin(self.attend_during_turn()).await? {
                 return Ok(Outcome::Abandoned);
             }
         }

@@ -13,13 +13,16 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::Wall;
-use outrigger_keyspace::{KeyRange, Record, Write};
+use outrigger_keyspace::{KeyPart, KeyRange, KeyTuple, Record, Table, Write};
 use std::time::Duration;
 
 /// How long a failure counts as recent.
 const RECENT: Duration = Duration::from_secs(60 * 60);
 /// How long the object of a retried instance stays. Older backups point to it, and only they still have its key.
 const KEPT_FOR_BACKUPS: Duration = Duration::from_hours(35 * 24);
+
+/// The bytes of a key for the number of its table, and for the ends of two names.
+const RECORD_KEY_OVERHEAD: usize = 6;
 
 /// The keys of one instance.
 #[derive(Clone, Debug)]
@@ -29,6 +32,8 @@ pub(crate) struct Keys {
     pub(crate) slot: u32,
     /// The key of the instance's record.
     pub(crate) record: Bytes,
+    /// Where the instance begins in that key.
+    instance_at: usize,
 }
 
 impl Keys {
@@ -42,8 +47,32 @@ impl Keys {
     }
 
     fn owning(engine: EngineName, instance: String) -> Self {
-        let record = INSTANCES.key(&(engine.clone(), instance.clone()));
-        Self { slot: slot_of(&instance), record, engine, instance }
+        let mut record = Vec::with_capacity(engine.len() + instance.len() + RECORD_KEY_OVERHEAD);
+        record.extend_from_slice(&INSTANCES.number().to_be_bytes());
+        engine.write(&mut record);
+        let instance_at = record.len();
+        instance.write(&mut record);
+        Self { slot: slot_of(&instance), record: record.into(), instance_at, engine, instance }
+    }
+
+    /// The key in `table` that consists of the engine, the numbers `between`, the instance and the numbers `after`.
+    ///
+    /// It takes the names from the key of the record, which saves cloning and escaping them for each key of each turn.
+    fn key<K: KeyTuple, V: Record>(
+        &self,
+        table: &Table<K, V>,
+        between: &impl KeyTuple,
+        after: &impl KeyTuple,
+    ) -> Bytes {
+        let (engine, instance) = self.record.split_at(self.instance_at);
+        let mut key =
+            Vec::with_capacity(self.record.len() + size_of_val(between) + size_of_val(after));
+        key.extend_from_slice(&table.number().to_be_bytes());
+        key.extend_from_slice(&engine[size_of::<u16>()..]);
+        between.write(&mut key);
+        key.extend_from_slice(instance);
+        after.write(&mut key);
+        key.into()
     }
 
     pub(crate) fn pair(&self) -> (EngineName, String) {
@@ -51,15 +80,15 @@ impl Keys {
     }
 
     pub(crate) fn start(&self) -> Bytes {
-        STARTS.key(&self.pair())
+        self.key(&STARTS, &(), &())
     }
 
     pub(crate) fn history(&self) -> KeyRange {
-        HISTORY.range(&self.pair())
+        KeyRange::prefix(self.key(&HISTORY, &(), &()))
     }
 
     pub(crate) fn batch(&self, first: u32) -> Bytes {
-        HISTORY.key(&(self.engine.clone(), self.instance.clone(), first))
+        self.key(&HISTORY, &(), &(first,))
     }
 
     pub(crate) fn inbox(&self) -> KeyRange {
@@ -67,7 +96,7 @@ impl Keys {
     }
 
     pub(crate) fn mark(&self) -> Bytes {
-        MARKS.key(&(self.engine.clone(), self.slot, self.instance.clone()))
+        self.key(&MARKS, &(self.slot,), &())
     }
 
     pub(crate) fn timer(&self, timer: PendingTimer) -> Bytes {
@@ -77,19 +106,28 @@ impl Keys {
 
     /// The instance's key in the status index for this status.
     pub(crate) fn index_key(&self, status: u32) -> Bytes {
-        BY_STATUS.key(&(self.engine.clone(), status, self.instance.clone()))
+        self.key(&BY_STATUS, &(status,), &())
     }
 
     /// The writes that add the instance to the indexes, move it there, or remove it.
     pub(crate) fn index_writes(&self, before: Option<Indexed>, now: Option<Indexed>) -> Vec<Write> {
-        let before = before.as_ref();
-        let now = now.as_ref();
+        let mut writes = Vec::new();
+        self.add_index_writes(before.as_ref(), now.as_ref(), &mut writes);
+        writes
+    }
+
+    /// Appends [`Keys::index_writes`] to `writes`.
+    pub(crate) fn add_index_writes(
+        &self,
+        before: Option<&Indexed>,
+        now: Option<&Indexed>,
+        writes: &mut Vec<Write>,
+    ) {
         let none = Terms::default();
         let [old, new] =
             [before, now].map(|indexed| indexed.map_or(&none, |indexed| &indexed.terms));
-        let mut writes = old.writes_to(new, self);
+        writes.extend(old.writes_to(new, self));
         writes.extend(self.listing_writes(before, now));
-        writes
     }
 
     /// The part of [`Keys::index_writes`] for the indexes by status and by time.
@@ -112,7 +150,7 @@ impl Keys {
 
         let [before, now] = [before, now].map(|indexed| Some(indexed?.created_us));
         if before != now {
-            let key = |us| BY_TIME.key(&(self.engine.clone(), us, self.instance.clone()));
+            let key = |us: u64| self.key(&BY_TIME, &(us,), &());
             writes.extend(before.map(|us| Write::Delete { key: key(us) }));
             writes.extend(now.map(|us| put(key(us), &Mark {})));
         }
@@ -219,8 +257,7 @@ impl Keys {
 impl Terms {
     /// The writes that replace the rows `self` of an instance by the rows `new`.
     pub(crate) fn writes_to(&self, new: &Self, keys: &Keys) -> Vec<Write> {
-        let key =
-            |term, at_us| TERMS.key(&(keys.engine.clone(), term, at_us, keys.instance.clone()));
+        let key = |term: u64, at_us: u64| keys.key(&TERMS, &(term, at_us), &());
         let deleted =
             self.without(new).map(|term| Write::Delete { key: key(term, self.created_us) });
         let added = new.without(self).map(|term| put(key(term, new.created_us), &Mark {}));
@@ -235,5 +272,32 @@ impl Terms {
             }));
         }
         writes
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn keys_are_those_of_their_tables() {
+    for name in ["shop", "live/shop:saga", "", "a\0b"] {
+        for id in ["order-1", "", "\0", "\0\u{1}ü\0"] {
+            let keys = Keys::from_text(name, id);
+            let engine = || EngineName::from_text(name);
+            let id = || id.to_owned();
+            assert_eq!(keys.record, INSTANCES.key(&(engine(), id())));
+            assert_eq!(keys.start(), STARTS.key(&(engine(), id())));
+            assert_eq!(keys.history(), HISTORY.range(&(engine(), id())));
+            assert_eq!(keys.batch(7), HISTORY.key(&(engine(), id(), 7)));
+            assert_eq!(keys.mark(), MARKS.key(&(engine(), keys.slot, id())));
+
+            let record = Instance { created_us: 9, ..Instance::default() };
+            let indexed = record.indexed();
+            let terms = Vec::from_iter(indexed.terms.without(&Terms::default()));
+            let mut rows =
+                Vec::from_iter(terms.into_iter().map(|term| TERMS.key(&(engine(), term, 9, id()))));
+            rows.push(BY_STATUS.key(&(engine(), indexed.status.unwrap(), id())));
+            rows.push(BY_TIME.key(&(engine(), 9, id())));
+            let deletions = Vec::from_iter(rows.into_iter().map(|key| Write::Delete { key }));
+            assert_eq!(keys.index_writes(Some(indexed), None), deletions);
+        }
     }
 }

@@ -32,26 +32,27 @@ impl Turn {
             target_app_id: other_engine.as_ref().map(EngineName::to_text),
             target_app_namespace: None,
         };
-        let mut record = |event_type| {
-            let mut recorded = event(id, context.now_us, event_type);
-            recorded.router = Some(router.clone());
-            self.events.push(recorded.clone());
-            recorded
+        let recorded = |event_type, router| HistoryEvent {
+            router: Some(router),
+            ..event(id, context.now_us, event_type)
         };
 
         match action_type {
             WorkflowActionType::ScheduleTask(task) => {
-                let scheduled = record(scheduled(&self.record, id, task));
+                let scheduled = recorded(scheduled(&self.record, id, task), router);
                 self.record.activities.push(id);
                 if let Some(engine) = other_engine {
                     self.record.remote_activities.push(id);
+                    self.events.push(scheduled.clone());
                     let request = remote(context, self, engine, &scheduled);
                     self.outgoing.push(request);
+                } else {
+                    self.events.push(scheduled);
                 }
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
-                record(created(&self.record, timer));
+                self.events.push(recorded(created(&self.record, timer), router));
                 let pending =
                     due_us.map(|due_us| PendingTimer { number: id.cast_unsigned(), due_us });
                 self.record.timers.extend(pending);
@@ -62,9 +63,9 @@ impl Turn {
             }
             WorkflowActionType::CreateDetachedWorkflow(new) => {
                 let instance_id = new.instance_id.clone();
-                record(EventType::DetachedWorkflowInstanceCreated(
-                    pb::DetachedWorkflowInstanceCreatedEvent { instance_id },
-                ));
+                let created = pb::DetachedWorkflowInstanceCreatedEvent { instance_id };
+                self.events
+                    .push(recorded(EventType::DetachedWorkflowInstanceCreated(created), router));
                 self.outgoing.push(detached(context, &self.record, engine, new));
             }
             WorkflowActionType::SendEvent(sent) => {

@@ -11,6 +11,7 @@ use super::{
     wire::{TurnRequest, Work, WorkItem},
 };
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
 use parking_lot::Mutex;
@@ -47,7 +48,7 @@ struct State {
     workers: Vec<Worker>,
     in_flight: BTreeMap<u64, InFlight>,
     /// The token of each item in flight, for workers that do not return it.
-    tokens: HashMap<Subject, u64>,
+    tokens: HashMap<Subject, u64, RandomState>,
     /// By kind: the limit for all workers together, the reservations, and those of them that have not been sent.
     limits: [Option<usize>; 2],
     reserved: [usize; 2],
@@ -57,7 +58,8 @@ struct State {
 /// What a response is about.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Subject {
-    instance: String,
+    /// Shared by the item and its entry among the tokens.
+    instance: Arc<str>,
     /// The number of the activity; `None` for a turn.
     activity: Option<i32>,
 }
@@ -71,7 +73,7 @@ struct Worker {
     concurrency: [usize; 2],
     in_flight: [usize; 2],
     /// For each instance, the run id and the number of events that the worker has cached.
-    cached: HashMap<String, (String, usize)>,
+    cached: HashMap<String, (String, usize), RandomState>,
     /// The activities that the worker has reported as unknown.
     lacks: HashSet<String>,
 }
@@ -298,7 +300,8 @@ impl Workers {
         task: &Task,
         recipient: Recipient<'_>,
     ) -> Option<Sent> {
-        let subject = Subject { instance: task.request.instance_id.clone(), activity: None };
+        let subject =
+            Subject { instance: task.request.instance_id.as_str().into(), activity: None };
         let send = || {
             let mut state = self.state.lock();
             if !state.workers.iter().any(|worker| recipient.admits(worker)) {
@@ -328,10 +331,10 @@ impl Workers {
         mut request: pb::ActivityRequest,
     ) -> Option<Sent> {
         let mut state = self.state.lock();
-        let instance = request.workflow_instance.clone().unwrap_or_default();
-        let run = instance.execution_id.unwrap_or_default();
-        let mut subject =
-            Subject { instance: instance.instance_id, activity: Some(request.task_id) };
+        let instance = request.workflow_instance.as_ref();
+        let run = instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default();
+        let id = instance.map_or("", |instance| &instance.instance_id);
+        let mut subject = Subject { instance: id.into(), activity: Some(request.task_id) };
         while state.in_flight_for(&subject).is_some_and(|earlier| earlier.run != run) {
             request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
             subject.activity = Some(request.task_id);
@@ -351,7 +354,7 @@ impl Workers {
     ) -> Option<Sent> {
         let token = state.next;
         let kind = reservation.kind as usize;
-        let item = WorkItem { work: Some(work), completion_token: format!("{token:x}") };
+        let item = WorkItem { work: Some(work), completion_token: hexadecimal(token) };
         let bytes = item.encoded_len();
         let chosen = state.worker(worker)?;
         // The channel holds the worker's full concurrency, so sending fails only if it is closed.
@@ -396,12 +399,15 @@ impl Workers {
             }
         };
 
-        let subject = Subject { instance: instance.clone(), activity };
         let mut state = self.state.lock();
         let returned = u64::from_str_radix(token, 16).ok();
-        let token = returned.or_else(|| state.tokens.get(&subject).copied());
+        let token = returned.or_else(|| {
+            state.tokens.get(&Subject { instance: instance.as_str().into(), activity }).copied()
+        });
         let is_about = |token: &u64| {
-            state.in_flight.get(token).is_some_and(|in_flight| in_flight.subject == subject)
+            state.in_flight.get(token).is_some_and(|InFlight { subject, .. }| {
+                *subject.instance == **instance && subject.activity == activity
+            })
         };
         let Some(item) = token.filter(is_about).and_then(|token| state.forget(token)) else {
             return false;
@@ -413,7 +419,7 @@ impl Workers {
             };
             // A worker drops its cached history when the run ends.
             if matches!(&response, Response::Turn(turn) if turn.actions.iter().any(is_end)) {
-                worker.cached.remove(&subject.instance);
+                worker.cached.remove(instance);
             }
         }
 
@@ -460,7 +466,7 @@ impl Workers {
             returns_tokens: false,
             concurrency,
             in_flight: [0; 2],
-            cached: HashMap::new(),
+            cached: HashMap::default(),
             lacks: HashSet::new(),
         });
         drop(state);
@@ -506,8 +512,8 @@ impl Worker {
     /// The turn with the part of the history that this worker has not cached.
     fn turn(&mut self, task: &Task) -> Work {
         let mut request = task.request.clone();
-        let run = request.execution_id.clone().unwrap_or_default();
-        let cached = self.cached.get(&request.instance_id).filter(|(cached, _)| *cached == run);
+        let run = task.request.execution_id.as_deref().unwrap_or_default();
+        let cached = self.cached.get(&request.instance_id).filter(|(cached, _)| cached == run);
         // A replay check has less than the worker has cached. It is sent whole, and replaces the cache.
         let cached = cached.map(|(_, events)| *events).filter(|events| *events <= task.past.len());
         let cached = cached.unwrap_or(0);
@@ -521,10 +527,24 @@ impl Worker {
             if self.cached.len() >= CACHED_MAX {
                 self.cached.clear();
             }
-            self.cached.insert(request.instance_id.clone(), (run, task.past.len()));
+            match self.cached.get_mut(&request.instance_id) {
+                Some((cached_run, events)) if cached_run == run => *events = task.past.len(),
+                _ => drop(
+                    self.cached
+                        .insert(request.instance_id.clone(), (run.to_owned(), task.past.len())),
+                ),
+            }
         }
         Work::Turn(request)
     }
+}
+
+/// `number` as `{:x}` writes it, without the cost of a formatter.
+fn hexadecimal(number: u64) -> String {
+    let digits = number.checked_ilog2().unwrap_or(0) / 4 + 1;
+    let digit =
+        |place: u32| char::from(b"0123456789abcdef"[(number >> (4 * place)) as usize & 0xf]);
+    (0..digits).rev().map(digit).collect()
 }
 
 /// The error message for a work item that is too large for the workers.
@@ -572,5 +592,13 @@ pub(crate) async fn response_to(sent: &mut Sent) -> Result<pb::WorkflowResponse,
         biased;
         Ok(Response::Turn(response)) = &mut sent.response => Ok(response),
         disconnect = &mut sent.disconnect => Err(disconnect.unwrap_or(Disconnect::Gone)),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn tokens_are_hexadecimal() {
+    for number in [0, 1, 0xf, 0x10, 0x0123_4567_89ab_cdef, 1 << 63, u64::MAX] {
+        assert_eq!(hexadecimal(number), format!("{number:x}"));
     }
 }
