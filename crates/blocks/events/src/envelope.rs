@@ -10,11 +10,14 @@
 //! Source: <https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md>.
 
 mod bulk;
+mod new;
+mod text;
 
 pub use bulk::{BulkEntry, bulk};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use new::{Data, NewEnvelope};
 use outrigger_kernel::Wall;
 use outrigger_resources::json::without_bom;
 use outrigger_resources::spellings;
@@ -24,13 +27,20 @@ use serde::{
 };
 use serde_json::value::{RawValue, to_raw_value};
 use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Range};
+use text::{end_of_plain_string, end_of_value, write_string, write_time};
 
 /// The content type of an envelope.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
+/// Most envelopes have no more members than this.
+const USUAL_MEMBERS: usize = 16;
 
 /// Whether `content_type` is `media_type`, whatever its parameters and letter case.
 #[must_use]
 pub fn is_content_type(content_type: &str, media_type: &str) -> bool {
+    // Spares the usual `application/json` the search, when it is compared with the types of CloudEvents.
+    if content_type.len() < media_type.len() {
+        return false;
+    }
     let bare = content_type.split(';').next().unwrap_or_default();
     bare.trim().eq_ignore_ascii_case(media_type)
 }
@@ -118,46 +128,6 @@ pub struct Origin<'a> {
     pub expires_at: Option<Wall>,
 }
 
-/// The serialized form of a new envelope.
-#[derive(Default, Serialize)]
-struct NewEnvelope<'a> {
-    id: &'a str,
-    source: &'a str,
-    r#type: &'a str,
-    specversion: &'a str,
-    datacontenttype: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    subject: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time: Option<String>,
-    topic: &'a str,
-    pubsubname: &'a str,
-    /// The older name of `traceparent`, which older consumers look for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    traceid: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    traceparent: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tracestate: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    baggage: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expiration: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<Data<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data_base64: Option<String>,
-}
-
-/// JSON as its publisher wrote it, or a string.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Data<'a> {
-    Json(&'a RawValue),
-    Text(&'a str),
-    Base64(String),
-}
-
 impl Names {
     /// Wraps a payload in an envelope. `metadata` may override attributes and add others: `cloudevent.id`,
     /// `cloudevent.source`, `cloudevent.mine`, in any letter case; it is ignored if the payload is a CloudEvent
@@ -181,18 +151,18 @@ impl Names {
             id: origin.id,
             source: self.source(origin),
             r#type: &self.event_type,
-            specversion: "1.0",
             datacontenttype: content_type,
-            time: Some(rfc3339(origin.time)),
+            time: Some(origin.time),
             topic: origin.topic,
             pubsubname: origin.broker,
             // Also when empty: the event types of apps have it as a required field.
             tracestate: Some(origin.trace_state.unwrap_or_default()),
             baggage: origin.baggage,
-            expiration: origin.expires_at.map(rfc3339),
+            expiration: origin.expires_at,
             ..NewEnvelope::default()
         };
 
+        let mut trace_id = None;
         let mut others = Vec::new();
         for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
             let key = key.to_ascii_lowercase();
@@ -201,27 +171,15 @@ impl Names {
                 "cloudevent.source" => out.source = value,
                 "cloudevent.type" => out.r#type = value,
                 "cloudevent.subject" => out.subject = Some(value),
-                "cloudevent.traceid" => out.traceid = Some(value),
+                "cloudevent.traceid" => trace_id = Some(&**value),
                 "cloudevent.traceparent" => out.traceparent = Some(value),
                 "cloudevent.tracestate" => out.tracestate = Some(value),
                 _ => others.extend(extension(&key).map(|name| (name.to_owned(), value))),
             }
         }
 
-        out.traceparent = out.traceparent.or(out.traceid).or(origin.trace_parent);
-        out.traceid = out.traceparent;
-        match (Form::of(content_type), std::str::from_utf8(data)) {
-            (Form::Json, _) if !data.is_empty() => {
-                let json = serde_json::from_slice(without_bom(data));
-                out.data =
-                    Some(Data::Json(json.map_err(|e| EnvelopeError::NotJson(e.to_string()))?));
-            }
-            (Form::Json | Form::Text, Ok(text)) => out.data = Some(Data::Text(text)),
-            // Also invalid UTF-8, which a string would alter unnoticed.
-            _ => out.data_base64 = Some(STANDARD.encode(data)),
-        }
-
-        let json = json_of(&out, 512 + data.len());
+        out.traceparent = out.traceparent.or(trace_id).or(origin.trace_parent);
+        let json = out.around(&embedded(Form::of(content_type), data)?);
         if others.is_empty() {
             return Ok(json);
         }
@@ -238,14 +196,12 @@ impl Names {
             id,
             source: &self.source,
             r#type: &self.event_type,
-            specversion: "1.0",
             datacontenttype: "application/octet-stream",
             topic,
             pubsubname: broker,
-            data_base64: Some(STANDARD.encode(data)),
             ..NewEnvelope::default()
         };
-        json_of(&out, 256 + data.len() * 4 / 3)
+        out.around(&Data::Base64(STANDARD.encode(data)))
     }
 
     /// Adds missing attributes to a CloudEvent.
@@ -294,10 +250,20 @@ impl Names {
 /// does not affect reading the others.
 #[derive(Clone, Debug)]
 pub struct Envelope {
-    /// All names and values, concatenated: every delivery parses an envelope, and this way it takes two allocations.
+    /// Contains all names and values: every delivery parses an envelope, and this way it takes two allocations.
     text: String,
-    /// Where in `text` each member's name and value are.
-    members: Vec<(Range<usize>, Range<usize>)>,
+    places: Vec<Place>,
+}
+
+/// Where a member is in the text of its envelope.
+#[derive(Clone, Debug)]
+struct Place {
+    name: Range<usize>,
+    json: Range<usize>,
+    /// See [`tag_of`].
+    tag: u32,
+    /// Whether the value is known to be a string without escapes.
+    is_plain: bool,
 }
 
 /// Why an envelope could not be built or read.
@@ -324,51 +290,102 @@ impl Envelope {
     /// # Errors
     /// When it is not a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
-        let mut envelope =
-            Self { text: String::with_capacity(json.len()), members: Vec::with_capacity(16) };
         // Checked once here, and not again for each member.
         let json = str::from_utf8(without_bom(json))
             .map_err(|error| EnvelopeError::NotAnObject(error.to_string()))?;
+        Self::parse_compact(json).map_or_else(|| Self::parse_any(json), Ok)
+    }
+
+    /// Parses an object as runtimes write it: without space between its members, and without escapes in their names.
+    fn parse_compact(json: &str) -> Option<Self> {
+        let bytes = json.as_bytes();
+        let mut places = Vec::with_capacity(USUAL_MEMBERS);
+        let mut separator = b'{';
+        let mut at = 0;
+        while bytes.get(at) == Some(&separator) {
+            let colon = end_of_plain_string(bytes, at + 1)?;
+            if bytes.get(colon) != Some(&b':') {
+                return None;
+            }
+            let name = at + 2..colon - 1;
+            let plain_end = end_of_plain_string(bytes, colon + 1);
+            at = plain_end.or_else(|| end_of_value(json, colon + 1))?;
+            let tag = tag_of(&bytes[name.clone()]);
+            places.push(Place { name, json: colon + 1..at, tag, is_plain: plain_end.is_some() });
+            separator = b',';
+        }
+        (at > 0 && bytes[at..] == *b"}").then(|| Self { text: json.to_owned(), places })
+    }
+
+    fn parse_any(json: &str) -> Result<Self, EnvelopeError> {
+        let text = String::with_capacity(json.len());
+        let mut envelope = Self { text, places: Vec::with_capacity(USUAL_MEMBERS) };
         let mut reader = serde_json::Deserializer::from_str(json);
         let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
         read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
     }
 
     /// Each member's name and JSON text.
-    fn members(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> {
-        self.members.iter().map(|(name, json)| (&self.text[name.clone()], &self.text[json.clone()]))
+    fn members(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.places.iter().map(|place| (&self.text[place.name.clone()], self.json_at(place)))
+    }
+
+    #[inline]
+    fn json_at(&self, place: &Place) -> &str {
+        &self.text[place.json.clone()]
+    }
+
+    #[inline]
+    fn text_at(&self, place: &Place) -> Option<Cow<'_, str>> {
+        if place.is_plain {
+            return Some(Cow::Borrowed(&self.text[place.json.start + 1..place.json.end - 1]));
+        }
+        string_in(self.json_at(place))
     }
 
     fn push(&mut self, name: &str, json: &RawValue) {
         let start = self.text.len();
         self.text.extend([name, json.get()]);
         let middle = start + name.len();
-        self.members.push((start..middle, middle..self.text.len()));
+        self.places.push(Place {
+            name: start..middle,
+            json: middle..self.text.len(),
+            tag: tag_of(name.as_bytes()),
+            is_plain: false,
+        });
     }
 
     fn remove(&mut self, name: &str) {
-        self.members.retain(|(member, _)| self.text[member.clone()] != *name);
+        self.places.retain(|place| self.text[place.name.clone()] != *name);
+    }
+
+    /// Inlined, so that the tag of a constant name is constant.
+    #[inline]
+    fn find(&self, name: &str) -> Option<&Place> {
+        let name = name.as_bytes();
+        let tag = tag_of(name);
+        let text = self.text.as_bytes();
+        self.places.iter().rfind(|place| place.tag == tag && text[place.name.clone()] == *name)
     }
 
     /// The JSON text of the member `name`; the last one, should there be several.
     #[must_use]
+    #[inline]
     pub fn raw(&self, name: &str) -> Option<&str> {
-        let is_named = |member: &Range<usize>| {
-            member.len() == name.len() && self.text[member.clone()] == *name
-        };
-        let (_, json) = self.members.iter().rfind(|(member, _)| is_named(member))?;
-        Some(&self.text[json.clone()])
+        self.find(name).map(|place| self.json_at(place))
     }
 
     /// The member `name`, if it is a string.
     #[must_use]
+    #[inline]
     pub fn text(&self, name: &str) -> Option<String> {
         self.borrowed_text(name).map(Cow::into_owned)
     }
 
     /// The same without a copy, unless it has escapes.
+    #[inline]
     pub(crate) fn borrowed_text(&self, name: &str) -> Option<Cow<'_, str>> {
-        string_in(self.raw(name)?)
+        self.text_at(self.find(name)?)
     }
 
     /// The `id`; empty if it is missing or not a string. The same holds for the other attributes.
@@ -404,13 +421,17 @@ impl Envelope {
     /// The `traceparent`, or the older `traceid`.
     #[must_use]
     pub fn trace_parent(&self) -> Option<String> {
-        self.text("traceparent").or_else(|| self.text("traceid"))
+        self.borrowed_trace_parent().map(Cow::into_owned)
+    }
+
+    pub(crate) fn borrowed_trace_parent(&self) -> Option<Cow<'_, str>> {
+        self.borrowed_text("traceparent").or_else(|| self.borrowed_text("traceid"))
     }
 
     /// The `tracestate`, unless it is empty.
     #[must_use]
     pub fn trace_state(&self) -> Option<String> {
-        self.text("tracestate").filter(|state| !state.is_empty())
+        self.borrowed_text("tracestate").filter(|state| !state.is_empty()).map(Cow::into_owned)
     }
 
     /// The payload as bytes: `data_base64` decoded, the text of a string, or the JSON of any other value. If the
@@ -419,24 +440,41 @@ impl Envelope {
     /// # Errors
     /// When `data_base64` is not base64.
     pub fn payload(&self) -> Result<Bytes, EnvelopeError> {
+        self.borrowed_payload().map(|payload| payload.into_owned().into())
+    }
+
+    /// The same without a copy, unless it has to be decoded.
+    pub(crate) fn borrowed_payload(&self) -> Result<Cow<'_, [u8]>, EnvelopeError> {
         if let Some(encoded) = self.text("data_base64") {
-            let decoded = spellings::base64(encoded).ok_or(EnvelopeError::NotBase64)?;
-            return Ok(decoded.into());
+            return spellings::base64(encoded).map(Cow::Owned).ok_or(EnvelopeError::NotBase64);
         }
-        let Some(json) = self.raw("data").filter(|json| *json != "null") else {
-            return Ok(Bytes::new());
+        let Some(data) = self.find("data").filter(|data| self.json_at(data) != "null") else {
+            return Ok(Cow::default());
         };
         let is_json =
             Form::of(&self.borrowed_text("datacontenttype").unwrap_or_default()) == Form::Json;
-        let text = if is_json { None } else { self.text("data") };
-        Ok(text.map_or_else(|| Bytes::copy_from_slice(json.as_bytes()), Bytes::from))
+        let text = if is_json { None } else { self.text_at(data) };
+        Ok(match text {
+            Some(Cow::Borrowed(text)) => text.as_bytes().into(),
+            Some(Cow::Owned(text)) => text.into_bytes().into(),
+            None => self.json_at(data).as_bytes().into(),
+        })
     }
 
     /// The members other than the standard attributes and the payload, with their JSON text.
     pub fn extensions(&self) -> impl Iterator<Item = (&str, &str)> {
-        const KNOWN: [&str; 7] =
-            ["id", "source", "type", "specversion", "datacontenttype", "data", "data_base64"];
-        self.members().filter(|(name, _)| !KNOWN.contains(name))
+        self.members().filter(|(name, _)| is_extension(name))
+    }
+
+    /// Each extension's name, with its text if it is a string, and else with its JSON.
+    pub(crate) fn extension_texts(
+        &self,
+    ) -> impl Iterator<Item = (&str, Result<Cow<'_, str>, &str>)> {
+        self.places.iter().filter_map(|place| {
+            let name = &self.text[place.name.clone()];
+            is_extension(name)
+                .then(|| (name, self.text_at(place).ok_or_else(|| self.json_at(place))))
+        })
     }
 
     /// Whether its `expiration` lies before `now`. An invalid timestamp is ignored.
@@ -445,6 +483,10 @@ impl Envelope {
         let instant = self.text("expiration").and_then(|text| text.parse::<jiff::Timestamp>().ok());
         // A time before 1970 counts as 1970.
         instant.is_some_and(|at| u64::try_from(at.as_millisecond()).unwrap_or(0) < now.0)
+    }
+
+    pub(crate) fn has_expiration(&self) -> bool {
+        self.find("expiration").is_some()
     }
 
     /// Removes the `expiration`.
@@ -492,13 +534,13 @@ impl Envelope {
     /// The envelope as JSON.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.text.len() + self.members.len() * 4 + 2);
+        let mut out = Vec::with_capacity(self.text.len() + self.places.len() * 4 + 2);
         out.push(b'{');
         for (index, (name, json)) in self.members().enumerate() {
             if index > 0 {
                 out.push(b',');
             }
-            serde_json::to_writer(&mut out, name).expect("a name can be written to memory");
+            write_string(name, &mut out);
             out.push(b':');
             out.extend(json.as_bytes());
         }
@@ -534,6 +576,32 @@ impl<'de> Visitor<'de> for &mut Envelope {
     }
 }
 
+/// `data` as it is embedded in this form.
+fn embedded(form: Form, data: &[u8]) -> Result<Data<'_>, EnvelopeError> {
+    if form == Form::Json && !data.is_empty() {
+        let json = serde_json::from_slice(without_bom(data));
+        return json.map(Data::Json).map_err(|error| EnvelopeError::NotJson(error.to_string()));
+    }
+    Ok(match (form, str::from_utf8(data)) {
+        (Form::Json | Form::Text, Ok(text)) => Data::Text(text),
+        // Also invalid UTF-8, which a string would alter unnoticed.
+        _ => Data::Base64(STANDARD.encode(data)),
+    })
+}
+
+/// A number that tells most names apart, so that a search compares hardly any of them.
+#[inline]
+fn tag_of(name: &[u8]) -> u32 {
+    (name.len() as u32) << 8 | u32::from(name.last().copied().unwrap_or(0))
+}
+
+fn is_extension(name: &str) -> bool {
+    !matches!(
+        name,
+        "id" | "source" | "type" | "specversion" | "datacontenttype" | "data" | "data_base64"
+    )
+}
+
 /// The string that the valid JSON text `json` is, if it is one.
 pub(crate) fn string_in(json: &str) -> Option<Cow<'_, str>> {
     let content = json.strip_prefix('"')?.strip_suffix('"')?;
@@ -563,9 +631,9 @@ fn json_of(value: &impl Serialize, bytes: usize) -> Bytes {
 
 /// `at` in RFC 3339 form, with milliseconds unless they are zero.
 fn rfc3339(at: Wall) -> String {
-    let instant =
-        i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    instant.unwrap_or(jiff::Timestamp::MAX).to_string()
+    let mut text = Vec::with_capacity("2026-01-31T08:00:00.125Z".len());
+    write_time(at, &mut text);
+    String::from_utf8(text).expect("a time is ASCII")
 }
 
 #[cfg(test)]

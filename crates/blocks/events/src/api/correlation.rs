@@ -37,8 +37,8 @@ pub(super) fn baggage_of(event: &Envelope) -> Option<String> {
 
 /// Gives the envelope `json` the ids in `baggage` that it lacks.
 pub(super) fn apply(baggage: Option<&str>, json: Bytes) -> Bytes {
-    let mut ids =
-        baggage.into_iter().flat_map(|header| header.split(',')).filter_map(own).peekable();
+    let Some(baggage) = baggage else { return json };
+    let mut ids = baggage.split(',').filter_map(own).peekable();
     let Some(Ok(mut event)) = ids.peek().map(|_| Envelope::parse(&json)) else { return json };
     for (name, id) in ids {
         if event.raw(name).is_none() {

@@ -56,6 +56,8 @@ fn declared(event: &NewMessage) -> Option<String> {
 
 /// The type of a delivered event.
 pub(super) fn of_envelope(envelope: &envelope::Envelope) -> String {
-    let is_own = |json: &&str| json.trim_matches('"') != names::EVENT_TYPE;
+    let is_own = |json: &&str| {
+        json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) != Some(names::EVENT_TYPE)
+    };
     envelope.raw("type").filter(is_own).map_or_else(String::new, |_| envelope.event_type())
 }

@@ -452,3 +452,42 @@ fn the_content_type_alone_decides() {
         assert_eq!(Form::of(content_type), form, "{content_type}");
     }
 }
+
+#[test]
+fn the_bytes_of_a_new_envelope_are_stable() {
+    let origin = Origin { topic: "a\"b", expires_at: Some(Wall(1_767_225_600_120)), ..origin() };
+    let metadata = [("cloudevent.subject", "\u{fc}\n"), ("cloudevent.traceid", "old")];
+    let metadata = metadata.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+    let wrapped = names().wrap(&origin, "application/json", &" [1, 2] ".into(), &metadata).unwrap();
+    let expected = concat!(
+        r#"{"id":"the-id","source":"the-app","type":"com.example.sent","specversion":"1.0","#,
+        r#""datacontenttype":"application/json","subject":"ü\n","time":"2026-01-01T00:00:00Z","#,
+        r#""topic":"a\"b","pubsubname":"pubsub","traceid":"old","traceparent":"old","#,
+        r#""tracestate":"vendor=1","baggage":"user=7","expiration":"2026-01-01T00:00:00.12Z","data":[1, 2]}"#,
+    );
+    assert_eq!(wrapped, expected);
+}
+
+#[test]
+fn the_compact_form_is_read_like_any_other() {
+    let whole = r#"{"id":"1234567890ü","":"","e":"a\"\\\u00fc","n":-1.5e3,"id":null,"data":{"a":[true, "}"]}}"#;
+    assert!(Envelope::parse_compact(whole).is_some());
+    let pieces =
+        ["", " ", "\n", "\"", "\\", ",", ":", "{", "}", "[", "0", "x", "\u{fc}", "\\ud800"];
+    let places: Vec<usize> = (0..=whole.len()).filter(|at| whole.is_char_boundary(*at)).collect();
+    for (index, &start) in places.iter().enumerate() {
+        // Inserts, replaces one character, and replaces the rest.
+        for end in [start, *places.get(index + 1).unwrap_or(&start), whole.len()] {
+            for piece in pieces {
+                let json = [&whole[..start], piece, &whole[end..]].concat();
+                let Some(compact) = Envelope::parse_compact(&json) else { continue };
+                let general = Envelope::parse_any(&json).unwrap();
+                assert!(compact.members().eq(general.members()), "{json}");
+                for (name, _) in general.members() {
+                    assert_eq!(compact.raw(name), general.raw(name), "{json}");
+                    assert_eq!(compact.text(name), general.text(name), "{json}");
+                }
+            }
+        }
+    }
+}

@@ -28,9 +28,9 @@ use crate::{
     api::{PubsubComponent, event_types, observed},
     metrics::{self, Outcome},
 };
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
-use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, World};
+use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_server::{
     metrics::policies::Direction,
@@ -40,7 +40,6 @@ use outrigger_server::{
 use outrigger_work::{Caller, NoAnswer, Unavailable};
 use parking_lot::Mutex;
 use std::{
-    borrow::Cow,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -53,6 +52,10 @@ const MARGIN_MAX: Duration = Duration::from_millis(100);
 const ENDLESS: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The least time between two log lines about an app's failures.
 const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The header with the name of the component.
+const PUBSUB_NAME: HeaderName = HeaderName::from_static("pubsubname");
+/// Room for the usual headers, including those that transports and the channel add.
+const USUAL_HEADERS: usize = 6;
 
 /// Why the app has certainly received nothing of a request. That is no failed attempt, so the request is repeated.
 #[derive(Debug, thiserror::Error)]
@@ -85,7 +88,7 @@ pub(super) trait Transport: Send + Sync + 'static {
         &self,
         context: &Context,
         events: &[Event],
-        headers: &HeaderMap,
+        trace: &Trace,
         due: Deadline,
     ) -> impl Future<Output = Result<Vec<Verdict>, NotSent>> + Send;
 }
@@ -180,7 +183,7 @@ impl Context {
     /// Decodes an event and chooses its route. The error is the verdict on an invalid or unrouted one, which the app never sees.
     pub(super) fn open(&self, delivery: Delivery) -> Result<Event, Verdict> {
         let data = delivery.data.clone();
-        self.reader.open(delivery, self.world().wall()).inspect_err(|verdict| {
+        self.reader.open(delivery, || self.world().wall()).inspect_err(|verdict| {
             let metrics = &self.target.metrics;
             if let Some(reason) = verdict.reason() {
                 observed::undelivered(metrics, (&self.pubsub, &self.topic), &data, reason);
@@ -204,7 +207,7 @@ impl Context {
             Box::pin(self.call(transport, events, &mut span, deadline)).await
         } else {
             // Nothing is to be waited for, and no policy applies.
-            transport.send(self, events, &HeaderMap::new(), deadline).await
+            transport.send(self, events, &span.trace, deadline).await
         };
 
         let verdicts = match sent {
@@ -238,7 +241,7 @@ impl Context {
         let world = self.world();
         let due = self.due(deadline);
         let retry_all = |reason: &str| Ok(vec![Verdict::retry(reason); events.len()]);
-        let headers = &if T::IS_CALL { self.headers(span, events) } else { HeaderMap::new() };
+        let trace = &span.trace;
         let mut is_repeat = false;
         let unreachable_since = &OnceLock::new();
         let attempt = |_| {
@@ -247,7 +250,7 @@ impl Context {
                 span.started = Started::now(world);
             }
             async move {
-                self.attempt(transport, events, headers, due).await.or_else(|NotSent(why)| {
+                self.attempt(transport, events, trace, due).await.or_else(|NotSent(why)| {
                     let waited =
                         world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
                     let gives_way =
@@ -287,7 +290,7 @@ impl Context {
         &self,
         transport: &impl Transport,
         events: &[Event],
-        headers: &HeaderMap,
+        trace: &Trace,
         due: Deadline,
     ) -> Result<Vec<Verdict>, NotSent> {
         let _turn = match transport.channel() {
@@ -298,22 +301,31 @@ impl Context {
             None => None,
         };
 
-        let now = self.world().wall();
+        if events.iter().any(Event::can_expire) {
+            let now = self.world().wall();
+            if events.iter().any(|event| event.is_expired(now)) {
+                // Boxed, since it is rare, and this future is copied several times.
+                return Box::pin(self.send_live(transport, events, trace, due, now)).await;
+            }
+        }
+        transport.send(self, events, trace, due).await
+    }
+
+    async fn send_live(
+        &self,
+        transport: &impl Transport,
+        events: &[Event],
+        trace: &Trace,
+        due: Deadline,
+        now: Wall,
+    ) -> Result<Vec<Verdict>, NotSent> {
         let is_live = |event: &Event| !event.is_expired(now);
-        let live: Cow<'_, [Event]> = if events.iter().all(is_live) {
-            events.into()
-        } else {
-            events.iter().filter(|event| is_live(event)).cloned().collect()
-        };
+        let live: Vec<_> = events.iter().filter(|event| is_live(event)).cloned().collect();
         if live.is_empty() {
             return Ok(vec![Verdict::Release; events.len()]);
         }
 
-        let verdicts = transport.send(self, &live, headers, due).await?;
-        if live.len() == events.len() {
-            return Ok(verdicts);
-        }
-        let mut verdicts = verdicts.into_iter();
+        let mut verdicts = transport.send(self, &live, trace, due).await?.into_iter();
         let verdict = |event| if is_live(event) { verdicts.next() } else { None };
         Ok(events.iter().map(verdict).map(|sent| sent.unwrap_or(Verdict::Release)).collect())
     }
@@ -364,7 +376,7 @@ impl Context {
         let world = self.world();
         let rate = self.target.sampling_rate.get();
         let started = Started::now(world);
-        let mut parents = events.iter().filter_map(|event| event.envelope.trace_parent());
+        let mut parents = events.iter().filter_map(|event| event.envelope.borrowed_trace_parent());
         if self.bulk {
             let links = parents.filter_map(|parent| TraceContext::parse(&parent)).collect();
             return Span { trace: Trace::root(world, rate), started, links };
@@ -379,17 +391,17 @@ impl Context {
     }
 
     /// The request headers: the trace context, and the message's metadata.
-    fn headers(&self, span: &Span, events: &[Event]) -> HeaderMap {
-        let mut headers = HeaderMap::new();
+    pub(super) fn headers(&self, trace: &Trace, events: &[Event]) -> HeaderMap {
+        let mut headers = HeaderMap::with_capacity(USUAL_HEADERS);
         if !self.bulk
             && let Some(event) = events.first()
         {
             attach(&mut headers, &event.delivery.metadata);
         }
         if let Ok(name) = HeaderValue::try_from(&*self.pubsub) {
-            headers.insert("pubsubname", name);
+            headers.insert(PUBSUB_NAME, name);
         }
-        span.trace.write(&mut headers, self.target.telemetry.exports());
+        trace.write(&mut headers, self.target.telemetry.exports());
         headers
     }
 
@@ -430,12 +442,13 @@ impl Context {
     fn end(&self, span: Span, verdicts: &[Verdict]) {
         let metrics = &self.target.metrics;
         let took = span.started.elapsed(self.world());
-        let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
-        match &outcomes[..] {
-            [outcome] if !self.bulk => {
-                metrics::delivered(metrics, &self.pubsub, &self.topic, *outcome, took)
-            }
-            outcomes => metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, outcomes, took),
+        if let [verdict] = verdicts
+            && !self.bulk
+        {
+            metrics::delivered(metrics, &self.pubsub, &self.topic, outcome(verdict), took);
+        } else {
+            let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
+            metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, &outcomes, took);
         }
 
         if span.trace.context.sampled {

@@ -83,6 +83,11 @@ impl Event {
             || has_expired(&self.envelope, &self.delivery, now)
     }
 
+    /// Whether it has a time to live or an `expiration`.
+    pub(crate) fn can_expire(&self) -> bool {
+        self.delivery.expires_at.is_some() || self.envelope.has_expiration()
+    }
+
     /// The published bytes and their media type: the envelope, or the raw payload.
     pub(crate) fn published(&self) -> (&Bytes, &'static str) {
         if self.raw {
@@ -176,7 +181,11 @@ impl EventReader {
     }
 
     /// Decodes a message and chooses its path. The error is the verdict for an undeliverable message.
-    pub(crate) fn open(&self, delivery: Delivery, now: Wall) -> Result<Event, Verdict> {
+    pub(crate) fn open(
+        &self,
+        delivery: Delivery,
+        now: impl FnOnce() -> Wall,
+    ) -> Result<Event, Verdict> {
         let (json, mut envelope) = match self.expects {
             Expected::RawPayloads => self.wrap(&delivery),
             _ if delivery.metadata.contains_key(BINARY_MODE) => self.assemble(&delivery),
@@ -190,7 +199,8 @@ impl EventReader {
             add_trace(&mut envelope, &delivery.metadata);
         }
 
-        if has_expired(&envelope, &delivery, now) {
+        // Few events need the clock.
+        if envelope.has_expiration() && has_expired(&envelope, &delivery, now()) {
             return Err(Verdict::drop("its expiration has passed"));
         }
 
@@ -364,7 +374,7 @@ mod tests {
     #[test]
     fn a_tombstone_is_delivered_as_null() {
         let reader = EventReader::new(&subscription(), true).unwrap();
-        let event = reader.open(delivery("null"), Wall(0)).unwrap();
+        let event = reader.open(delivery("null"), || Wall(0)).unwrap();
         assert_eq!((&event.json[..], &*event.path), (&b"null"[..], "/rest"));
     }
 
@@ -375,8 +385,12 @@ mod tests {
         let long = format!(r#"{{"id":"1","long":"{}","data":"text"}}"#, "x".repeat(20_000));
         let mixed = r#"{"id":"a\n","source":"s","type":7,"specversion":"1.0","datacontenttype":"application/json","data":{"a":1},
             "empty":"","escaped":"\u00fc\"","n":1.5,"list":[null,{"x":true}],"n":2}"#;
-        for json in ["{}", r#"{"data_base64":"AAE="}"#, &long, mixed] {
-            let event = reader.open(delivery(json), Wall(0)).unwrap();
+        let sized = |size| format!(r#"{{"x":"{0}","data":"{0}"}}"#, "x".repeat(size));
+        let near_limit: Vec<_> = (118..130).map(sized).collect();
+        let near_limit = near_limit.iter().map(String::as_str);
+        for json in ["{}", r#"{"data_base64":"AAE="}"#, &long, mixed].into_iter().chain(near_limit)
+        {
+            let event = reader.open(delivery(json), || Wall(0)).unwrap();
             let encoded = stream_message::encode(&event, "broker").unwrap();
             assert_eq!(
                 topic_event(&event, "broker").unwrap(),
@@ -388,12 +402,13 @@ mod tests {
     #[test]
     fn rules_pick_the_path() {
         let reader = EventReader::new(&subscription(), true).unwrap();
-        let path = |data: &str| reader.open(delivery(data), Wall(0)).unwrap().path;
+        let path = |data: &str| reader.open(delivery(data), || Wall(0)).unwrap().path;
         assert_eq!(path(r#"{"id":"1","type":"big"}"#), "/big");
         assert_eq!(path(r#"{"id":"1","type":7}"#), "/rest");
         let mut picky = Subscription { default: None, ..subscription() };
-        let open =
-            |one: &Subscription| EventReader::new(one, true).unwrap().open(delivery("{}"), Wall(0));
+        let open = |one: &Subscription| {
+            EventReader::new(one, true).unwrap().open(delivery("{}"), || Wall(0))
+        };
         assert_eq!(open(&picky).unwrap_err(), Verdict::Ack);
 
         picky.dead_letter_topic = Some("dead".to_owned());
@@ -409,26 +424,26 @@ mod tests {
         let reader = EventReader::new(&subscription(), true).unwrap();
         for weird in ["", "7", "[]", "\"text\"", "{", "{\"a\":}", "\u{0}\u{ffff}", "nul"] {
             assert!(
-                matches!(reader.open(delivery(weird), Wall(0)), Err(Verdict::Drop { .. })),
+                matches!(reader.open(delivery(weird), || Wall(0)), Err(Verdict::Drop { .. })),
                 "{weird}"
             );
         }
         for odd in
             ["{}", r#"{"id":7,"type":[],"data":null,"traceparent":{}}"#, r#"{"id":"","id":null}"#]
         {
-            assert_eq!(reader.open(delivery(odd), Wall(0)).unwrap().id, "id-1", "{odd}");
+            assert_eq!(reader.open(delivery(odd), || Wall(0)).unwrap().id, "id-1", "{odd}");
         }
 
         let deep = format!("{{\"data\":{}{}}}", "[".repeat(5_000), "]".repeat(5_000));
-        drop(reader.open(delivery(&deep), Wall(0)));
+        drop(reader.open(delivery(&deep), || Wall(0)));
         let late = r#"{"id":"1","expiration":"2020-01-01T00:00:00Z"}"#;
-        assert!(reader.open(delivery(late), Wall(1_767_225_600_000)).is_err());
+        assert!(reader.open(delivery(late), || Wall(1_767_225_600_000)).is_err());
         let mut letter = delivery(late);
         letter.metadata.insert("dead-letter.cause".to_owned(), "dropped".to_owned());
-        assert_eq!(reader.open(letter, Wall(1_767_225_600_000)).unwrap().id, "1");
+        assert_eq!(reader.open(letter, || Wall(1_767_225_600_000)).unwrap().id, "1");
         let mut raw = delivery("{}");
         raw.metadata.insert("traceparent".to_owned(), "00-1-2-01".to_owned());
-        let super::Event { envelope, json, .. } = reader.open(raw, Wall(0)).unwrap();
+        let super::Event { envelope, json, .. } = reader.open(raw, || Wall(0)).unwrap();
         assert_eq!((envelope.trace_parent().as_deref(), &*json), (Some("00-1-2-01"), &b"{}"[..]));
     }
 
@@ -439,7 +454,7 @@ mod tests {
         let reader = EventReader::new(&one, false).unwrap();
         let mut message = delivery("not json");
         message.metadata.insert("traceparent".to_owned(), "00-1-2-01".to_owned());
-        let event = reader.open(message, Wall(0)).unwrap();
+        let event = reader.open(message, || Wall(0)).unwrap();
         assert_eq!(event.envelope.trace_parent().as_deref(), Some("00-1-2-01"));
         assert_eq!((event.id.as_str(), event.path.as_str()), ("id-1", "/"));
         assert_eq!(event.envelope.payload().unwrap(), "not json");
@@ -458,7 +473,7 @@ mod tests {
             let headers = [("ce_specversion", "1.0"), ("ce_id", "7"), ("ce_type", "big")];
             let headers = headers.into_iter().chain([("content-type", content_type)]);
             message.metadata = headers.map(|(name, text)| (name.into(), text.into())).collect();
-            let event = reader.open(message, Wall(0)).unwrap();
+            let event = reader.open(message, || Wall(0)).unwrap();
             assert_eq!((&*event.id, &*event.path), ("7", "/big"), "{content_type}");
 
             if is_wrapped {

@@ -27,6 +27,7 @@ use outrigger_resilience::{Class, Matching};
 use outrigger_server::{
     calls::app_grpc::{AppService, call_error},
     fresh_id, names,
+    trace::Trace,
     trace::{Started, add_binary},
 };
 use prost_types::{ListValue, NullValue, Struct, Value, value::Kind};
@@ -60,9 +61,10 @@ impl Transport for GrpcApp {
         &self,
         context: &Context,
         events: &[Event],
-        headers: &HeaderMap,
+        trace: &Trace,
         due: Deadline,
     ) -> Result<Vec<Verdict>, NotSent> {
+        let headers = &context.headers(trace, events);
         let call = EventCall { app: self, context, headers, due };
         let response = match events {
             [event] if !context.bulk => match topic_event(event, &context.pubsub) {

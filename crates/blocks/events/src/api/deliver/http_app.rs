@@ -21,13 +21,18 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode,
+    HeaderName, HeaderValue, Method, Request, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use outrigger_calls::{AppChannel, body};
 use outrigger_kernel::{Deadline, whole_millis};
 use outrigger_resilience::{Class, Matching, header as context};
-use outrigger_server::{fresh_id, metrics::Served, names, trace::Started};
+use outrigger_server::{
+    fresh_id,
+    metrics::Served,
+    names,
+    trace::{Started, Trace},
+};
 use serde_json::{Map, Value};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -42,6 +47,8 @@ pub(super) const BULK_RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 const SUCCESS: &str = "SUCCESS";
 const RETRY: &str = "RETRY";
 const DROP: &str = "DROP";
+/// What client libraries answer, which need not be parsed.
+const USUAL_ACKS: [&[u8]; 3] = [b"", br#"{"status":"SUCCESS"}"#, br#"{"status": "SUCCESS"}"#];
 
 /// The metric label of deliveries, in place of the app's paths, of which there may be any number.
 const ROUTE: &str = "subscription";
@@ -62,7 +69,7 @@ impl Transport for HttpApp {
         &self,
         context: &Context,
         events: &[Event],
-        headers: &HeaderMap,
+        trace: &Trace,
         due: Deadline,
     ) -> Result<Vec<Verdict>, NotSent> {
         let Some(first) = events.first() else { return Ok(Vec::new()) };
@@ -80,7 +87,7 @@ impl Transport for HttpApp {
 
         // The path was validated when the subscription was created.
         *request.uri_mut() = first.path.parse().unwrap_or_default();
-        *request.headers_mut() = headers.clone();
+        *request.headers_mut() = context.headers(trace, events);
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
@@ -145,6 +152,9 @@ pub(super) fn bulk_metadata(pubsub: &str) -> BTreeMap<String, String> {
 pub(super) fn of_http(status: StatusCode, body: &[u8], matching: Option<&Matching>) -> Verdict {
     if !status.is_success() {
         return of_error_status(status, body, matching);
+    }
+    if USUAL_ACKS.contains(&body.trim_ascii_end()) {
+        return Verdict::Ack;
     }
     let Ok(Value::Object(response)) = serde_json::from_slice(body) else { return Verdict::Ack };
     match field(&response, "status") {
@@ -279,6 +289,7 @@ mod tests {
             (200, r#"{"status":null}"#, "done"),
             (200, r#"{"status":7}"#, "done"),
             (200, r#"{"status":"SUCCESS"}"#, "done"),
+            (200, "{\"status\": \"SUCCESS\"}\n", "done"),
             (200, r#"{"Status":"RETRY"}"#, "again"),
             (200, r#"{"status":"DROP"}"#, "given up"),
             (200, r#"{"status":"drop"}"#, "again"),

@@ -15,9 +15,8 @@ use crate::{
     delivery::EXPIRED,
 };
 use bytes::Bytes;
-use http::HeaderMap;
 use outrigger_kernel::{BoxFuture, Deadline};
-use outrigger_server::Host;
+use outrigger_server::{Host, trace::Trace};
 use std::sync::Arc;
 
 /// Who decides on the events of a receiver inside the runtime.
@@ -81,7 +80,7 @@ impl Transport for Direct {
         &self,
         _: &Context,
         events: &[Event],
-        _: &HeaderMap,
+        _: &Trace,
         _: Deadline,
     ) -> Result<Vec<Verdict>, NotSent> {
         Ok(self.receiver.deliver(events.iter().map(|event| event.delivery.clone()).collect()).await)

@@ -14,8 +14,8 @@ use super::{
 use crate::{Verdict, api::observed, identity::fingerprint};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use http::HeaderMap;
 use outrigger_kernel::Deadline;
+use outrigger_server::trace::Trace;
 use parking_lot::Mutex;
 use std::{
     collections::{HashMap, VecDeque},
@@ -264,7 +264,7 @@ impl Transport for Arc<StreamChannel> {
         &self,
         context: &Context,
         events: &[Event],
-        _headers: &HeaderMap,
+        _trace: &Trace,
         due: Deadline,
     ) -> Result<Vec<Verdict>, NotSent> {
         let Some(event) = events.first() else { return Ok(Vec::new()) };

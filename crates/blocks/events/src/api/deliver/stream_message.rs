@@ -3,27 +3,29 @@
 //! Building the generated message first takes some thirty allocations, most of them for its extensions. A test holds the two together.
 
 use super::{event::Event, grpc_app::convert};
-use crate::envelope::{EnvelopeError, string_in};
+use crate::envelope::EnvelopeError;
 use bytes::Bytes;
 use prost::{
     Message,
-    encoding::{WireType, encode_key, encode_varint, encoded_len_varint},
+    encoding::{WireType, encode_varint, encoded_len_varint},
 };
 
 // The field numbers of `TopicEventRequest`.
-const ID: u32 = 1;
-const ATTRIBUTES: [(u32, &str); 4] =
+const ID: u8 = 1;
+const ATTRIBUTES: [(u8, &str); 4] =
     [(2, "source"), (3, "type"), (4, "specversion"), (5, "datacontenttype")];
-const TOPIC: u32 = 6;
-const DATA: u32 = 7;
-const PUBSUB_NAME: u32 = 8;
-const PATH: u32 = 9;
-const EXTENSIONS: u32 = 10;
+const TOPIC: u8 = 6;
+const DATA: u8 = 7;
+const PUBSUB_NAME: u8 = 8;
+const PATH: u8 = 9;
+const EXTENSIONS: u8 = 10;
 // Those of `google.protobuf.Struct`, of an entry of its map, and of `google.protobuf.Value`.
-const STRUCT_ENTRY: u32 = 1;
-const ENTRY_NAME: u32 = 1;
-const ENTRY_VALUE: u32 = 2;
-const VALUE_STRING: u32 = 3;
+const STRUCT_ENTRY: u8 = 1;
+const ENTRY_NAME: u8 = 1;
+const ENTRY_VALUE: u8 = 2;
+const VALUE_STRING: u8 = 3;
+/// Sizes below this are encoded as one byte.
+const ONE_BYTE_SIZES: usize = 0x80;
 /// The usual extensions fit into this.
 const EXTENSIONS_BYTES: usize = 512;
 
@@ -36,19 +38,23 @@ pub(super) fn encode(event: &Event, pubsub: &str) -> Result<Bytes, EnvelopeError
         put(field, envelope.borrowed_text(name).unwrap_or_default().as_bytes(), &mut out);
     }
     put(TOPIC, delivery.topic.as_bytes(), &mut out);
-    put(DATA, &envelope.payload()?, &mut out);
+    put(DATA, &envelope.borrowed_payload()?, &mut out);
     put(PUBSUB_NAME, pubsub.as_bytes(), &mut out);
     put(PATH, path.as_bytes(), &mut out);
 
     let mut extensions = Vec::with_capacity(EXTENSIONS_BYTES);
-    for (name, json) in envelope.extensions() {
-        if let Some(text) = string_in(json) {
-            begin_entry(name, field_size(text.len()), &mut extensions);
-            put(VALUE_STRING, text.as_bytes(), &mut extensions);
-        } else if let Ok(value) = serde_json::from_str(json) {
-            let value = convert(value).encode_to_vec();
-            begin_entry(name, value.len(), &mut extensions);
-            extensions.extend(value);
+    for (name, text) in envelope.extension_texts() {
+        match text {
+            Ok(text) => {
+                begin_entry(name, field_size(text.len()), &mut extensions);
+                put(VALUE_STRING, text.as_bytes(), &mut extensions);
+            }
+            Err(json) => {
+                let Ok(value) = serde_json::from_str(json) else { continue };
+                let value = convert(value).encode_to_vec();
+                begin_entry(name, value.len(), &mut extensions);
+                extensions.extend(value);
+            }
         }
     }
     put(EXTENSIONS, &extensions, &mut out);
@@ -62,17 +68,25 @@ fn begin_entry(name: &str, value_size: usize, out: &mut Vec<u8>) {
     begin(ENTRY_VALUE, value_size, out);
 }
 
-fn put(field: u32, content: &[u8], out: &mut Vec<u8>) {
+#[inline]
+fn put(field: u8, content: &[u8], out: &mut Vec<u8>) {
     begin(field, content.len(), out);
     out.extend_from_slice(content);
 }
 
-fn begin(field: u32, size: usize, out: &mut Vec<u8>) {
-    encode_key(field, WireType::LengthDelimited, out);
-    encode_varint(size as u64, out);
+/// Writes the key and the size of a field with a number below 16.
+#[inline]
+fn begin(field: u8, size: usize, out: &mut Vec<u8>) {
+    let key = field << 3 | WireType::LengthDelimited as u8;
+    if size < ONE_BYTE_SIZES {
+        out.extend_from_slice(&[key, size as u8]);
+    } else {
+        out.push(key);
+        encode_varint(size as u64, out);
+    }
 }
 
 /// The size of a field with a number below 16 whose content has `size` bytes.
 fn field_size(size: usize) -> usize {
-    1 + encoded_len_varint(size as u64) + size
+    if size < ONE_BYTE_SIZES { 2 + size } else { 1 + encoded_len_varint(size as u64) + size }
 }
