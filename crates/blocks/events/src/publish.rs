@@ -19,6 +19,7 @@ use crate::{
     tables::{Blob, Message, TopicKeys},
     writes::{append, count, exists, referrers, urgent},
 };
+use foldhash::fast::RandomState;
 use outrigger_kernel::{Deadline, Mono, logical, within};
 use outrigger_keyspace::{Record, Space, Stamp, Write};
 use outrigger_work::idempotency::Receipt;
@@ -204,7 +205,7 @@ impl Publisher {
 
 /// Cache of the keys of topics whose record is committed, so that a publish need not write it again.
 #[derive(Default)]
-struct KnownTopics(Mutex<HashMap<Box<str>, Arc<TopicKeys>>>);
+struct KnownTopics(Mutex<HashMap<Box<str>, Arc<TopicKeys>, RandomState>>);
 
 impl KnownTopics {
     fn get(&self, topic: &str) -> Option<Arc<TopicKeys>> {

@@ -313,8 +313,9 @@ pub(crate) fn stamp_of(key: &[u8]) -> Result<Stamp, Corrupt> {
 pub fn id(stamp: Stamp) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     // `format!` is several times as slow, and every delivery has an id.
-    let nibbles = stamp.to_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    nibbles.map(|nibble| char::from(DIGITS[usize::from(nibble)])).collect()
+    let digit = |nibble: u8| DIGITS[usize::from(nibble)];
+    let pairs = stamp.to_bytes().map(|byte| [digit(byte >> 4), digit(byte & 0xf)]);
+    String::from_utf8(pairs.as_flattened().to_vec()).expect("digits are ASCII")
 }
 
 /// The stamp of the message with this id.
@@ -436,8 +437,38 @@ pub(crate) fn is_urgent(stored: &[u8]) -> bool {
     field(stored, 9).is_some()
 }
 
+const VARINT: u8 = encoding::WireType::Varint as u8;
+const DELIMITED: u8 = encoding::WireType::LengthDelimited as u8;
+/// A number of so many bytes cannot overflow.
+const SAFE_VARINT_BYTES: usize = 9;
+
 /// The rest of a stored record, starting at the value of the field `wanted`.
 fn field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
+    // Each delivery asks for several fields that are mostly absent, so the usual forms are passed over without the decoder.
+    while let [key @ 8..0x80, value @ ..] = stored {
+        let wire_type = key & 7;
+        if u32::from(key >> 3) == wanted {
+            break;
+        }
+        let size = match (wire_type, value) {
+            (DELIMITED, [length @ ..0x80, ..]) => 1 + usize::from(*length),
+            (DELIMITED, [low, high @ ..0x80, ..]) => {
+                2 + usize::from(low & 0x7f) + (usize::from(*high) << 7)
+            }
+            (VARINT, _) => match value.iter().take(SAFE_VARINT_BYTES).position(|byte| *byte < 0x80)
+            {
+                Some(last) => last + 1,
+                None => break,
+            },
+            _ => break,
+        };
+        stored = value.get(size..)?;
+    }
+    decode_to_field(stored, wanted)
+}
+
+/// The same for fields of any form.
+fn decode_to_field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
     while !stored.is_empty() {
         let (tag, wire_type) = encoding::decode_key(&mut stored).ok()?;
         if tag == wanted {

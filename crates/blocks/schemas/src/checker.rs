@@ -9,6 +9,7 @@ use crate::{
     subject::{Mismatch, Subject, subject_of},
     tables::{LEVELS, VERSIONS},
 };
+use foldhash::fast::RandomState;
 use futures_util::FutureExt;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
@@ -50,7 +51,7 @@ struct SubjectCache {
     changes: Watch,
     /// Incremented whenever the cache is cleared.
     generation: u64,
-    subjects: HashMap<String, Option<Arc<Subject>>>,
+    subjects: HashMap<String, Option<Arc<Subject>>, RandomState>,
 }
 
 impl Checker {
@@ -85,6 +86,12 @@ impl Checker {
         topic: &'a str,
     ) -> BoxFuture<'a, Result<Option<Arc<Subject>>, Mismatch>> {
         Box::pin(async move { self.find(topic, None).await })
+    }
+
+    /// What [`Checker::subject`] would return, if that is cached. This spares the caller a future.
+    #[must_use]
+    pub fn cached_subject(&self, topic: &str) -> Option<Option<Arc<Subject>>> {
+        self.stored.cached(topic).ok()
     }
 
     /// As [`Checker::subject`], for work that needs no store otherwise: fails rather than wait for one that is unavailable.
@@ -178,7 +185,7 @@ impl Subjects {
         let start = VERSIONS.range(&()).start;
         let end = LEVELS.range(&()).start;
         let changes = registry.space.watch(KeyRange::new(start, end));
-        let cache = SubjectCache { changes, generation: 0, subjects: HashMap::new() };
+        let cache = SubjectCache { changes, generation: 0, subjects: HashMap::default() };
         Self { registry, cache: Mutex::new(cache) }
     }
 

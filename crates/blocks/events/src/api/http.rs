@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     NewMessage,
-    envelope::{EnvelopeError, Form},
+    envelope::{EnvelopeError, Form, string_in},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -28,7 +28,10 @@ use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
 
 // The bulk route takes precedence, so a component called "bulk" cannot be published to singly.
 routes! {
@@ -174,7 +177,8 @@ fn events<'a>(
         let message = format!("could not read the events for topic {}: {message}", topic.name);
         topic.fault(&codes::PUBSUB_MARSHAL_EVENTS, message)
     };
-    let mut seen = HashSet::new();
+    let mut seen =
+        HashSet::with_capacity_and_hasher(entries.len(), foldhash::fast::RandomState::default());
     let mut events = Vec::with_capacity(entries.len());
     for (index, entry) in entries.iter().enumerate() {
         let id = entry.entry_id.as_deref().unwrap_or_default();
@@ -203,20 +207,20 @@ enum PayloadError {
 
 /// Decodes an entry's event according to its content type.
 fn payload(event: &str, content_type: Option<&str>) -> Result<(Bytes, String), PayloadError> {
-    let json = Bytes::copy_from_slice(event.as_bytes());
-    let text = serde_json::from_str::<String>(event);
+    let json = || Bytes::copy_from_slice(event.as_bytes());
+    let text = || string_in(event).map(Cow::into_owned);
     let Some(content_type) = content_type.filter(|text| !text.is_empty()) else {
-        return Ok(match text {
-            Ok(text) => (text.into(), "text/plain".to_owned()),
-            Err(_) => (json, names::JSON.to_owned()),
+        return Ok(match text() {
+            Some(text) => (text.into(), "text/plain".to_owned()),
+            None => (json(), names::JSON.to_owned()),
         });
     };
     let form = Form::of(content_type);
     if form == Form::Json {
-        return Ok((json, content_type.to_owned()));
+        return Ok((json(), content_type.to_owned()));
     }
 
-    let text = text.map_err(|_| PayloadError::NotAString(content_type.to_owned()))?;
+    let text = text().ok_or_else(|| PayloadError::NotAString(content_type.to_owned()))?;
     if form == Form::Base64 {
         let bytes =
             STANDARD.decode(text).map_err(|_| PayloadError::NotBase64(content_type.to_owned()))?;

@@ -92,6 +92,9 @@ pub(super) fn key(metadata: &BTreeMap<String, String>, event: Option<&Envelope>)
     if let Some(event) = event {
         return event.text(names::PARTITION_KEY_ATTRIBUTE).unwrap_or_default();
     }
+    if metadata.is_empty() {
+        return String::new();
+    }
     let attribute = [names::CLOUD_EVENT_METADATA, names::PARTITION_KEY_ATTRIBUTE].concat();
     find_entry(metadata, &attribute).unwrap_or_default().to_owned()
 }

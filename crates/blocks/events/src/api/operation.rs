@@ -348,10 +348,13 @@ impl<'a> Topic<'a> {
         };
         let mut version = None;
         let subject = match Checker::of(self.host) {
-            Some(checker) if self.component.broker.is_external() => {
-                checker.subject_promptly(&self.name).await
-            }
-            Some(checker) => checker.subject(&self.name).await,
+            Some(checker) => match checker.cached_subject(&self.name) {
+                Some(known) => Ok(known),
+                None if self.component.broker.is_external() => {
+                    checker.subject_promptly(&self.name).await
+                }
+                None => checker.subject(&self.name).await,
+            },
             None => Ok(None),
         };
 
@@ -385,10 +388,12 @@ impl<'a> Topic<'a> {
         }
 
         let mut message = self.message(event, trace, refused)?;
-        // The version that the publisher declared is never stored, only the checked one.
-        message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
-        // An app may pass on the metadata of an event that it has received. This event is checked by this namespace's schemas.
-        message.metadata.remove(crate::TopicLog::SENDER);
+        if !message.metadata.is_empty() {
+            // The version that the publisher declared is never stored, only the checked one.
+            message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
+            // An app may pass on the metadata of an event that it has received. This event is checked by this namespace's schemas.
+            message.metadata.remove(crate::TopicLog::SENDER);
+        }
         if let Some(version) = version {
             schema_check::record_version(&mut message, version);
         }
@@ -625,8 +630,10 @@ impl<'a> Topic<'a> {
         let results = || results.lock();
         let publishing = |due| {
             let mut open = if once { std::mem::take(&mut messages) } else { messages.clone() };
-            let mut earlier = results().clone().into_iter();
-            open.retain(|_| earlier.next() != Some(Ok(())));
+            if !once {
+                let mut earlier = results().clone().into_iter();
+                open.retain(|_| earlier.next() != Some(Ok(())));
+            }
             async move {
                 let sent = open.len();
                 attempts.begin();

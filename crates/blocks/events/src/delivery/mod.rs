@@ -27,6 +27,7 @@ mod command;
 mod consumers;
 mod fate;
 mod handle;
+mod numbered;
 mod outcome;
 mod runner;
 mod source;
@@ -45,9 +46,10 @@ pub(crate) use subscriber::Subscriber;
 
 use crate::{consumer::Delivery, dead_letter::Cause};
 use fate::{Fate, Fates};
+use numbered::Numbered;
 use outrigger_kernel::{Deadline, Mono, World};
 use runner::Started;
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use suspects::Suspects;
 
 /// Why an event that has expired was not delivered.
@@ -77,7 +79,7 @@ pub(crate) struct Machine<M: SourceMessage> {
     /// For the jitter of pauses.
     world: Arc<dyn World>,
     /// By the number of the delivery.
-    in_flight: BTreeMap<u64, InFlight<M>>,
+    in_flight: Numbered<InFlight<M>>,
     messages_in_flight: usize,
     bytes_in_flight: usize,
     next_number: u64,
@@ -95,7 +97,7 @@ impl<M: SourceMessage> Machine<M> {
         Self {
             consumers: Consumers::default(),
             world,
-            in_flight: BTreeMap::new(),
+            in_flight: Numbered::new(),
             messages_in_flight: 0,
             bytes_in_flight: 0,
             next_number: 0,
@@ -113,11 +115,11 @@ impl<M: SourceMessage> Machine<M> {
 
     /// The messages of a delivery in flight.
     pub(crate) fn messages_of(&self, number: u64) -> &[M] {
-        self.in_flight.get(&number).map_or(&[], |delivery| &delivery.messages)
+        self.in_flight.get(number).map_or(&[], |delivery| &delivery.messages)
     }
 
     pub(crate) fn messages_of_mut(&mut self, number: u64) -> &mut [M] {
-        self.in_flight.get_mut(&number).map_or(&mut [], |delivery| &mut delivery.messages)
+        self.in_flight.get_mut(number).map_or(&mut [], |delivery| &mut delivery.messages)
     }
 
     /// The number that the next delivery gets.
@@ -127,13 +129,14 @@ impl<M: SourceMessage> Machine<M> {
 
     /// The messages in flight whose deliveries began before the delivery `number`.
     pub(crate) fn messages_before(&self, number: u64) -> impl Iterator<Item = &M> {
-        self.in_flight.range(..number).flat_map(|(_, delivery)| &delivery.messages)
+        let earlier = self.in_flight.iter().take_while(move |(other, _)| *other < number);
+        earlier.flat_map(|(_, delivery)| &delivery.messages)
     }
 
     /// The numbers of the deliveries in flight to the consumers that `is_meant` selects.
     pub(crate) fn deliveries_to(&self, is_meant: impl Fn(&Arc<Subscriber>) -> bool) -> Vec<u64> {
         let meant = self.in_flight.iter().filter(|(_, delivery)| is_meant(&delivery.subscriber));
-        meant.map(|(number, _)| *number).collect()
+        meant.map(|(number, _)| number).collect()
     }
 
     /// When [`Machine::next_delivery`] may find something to do although nothing has happened.
@@ -238,7 +241,7 @@ impl<M: SourceMessage> Machine<M> {
         number: u64,
         outcome: Outcome,
     ) -> Option<FinishedDelivery<M::Id>> {
-        let InFlight { subscriber, messages, bytes } = self.in_flight.remove(&number)?;
+        let InFlight { subscriber, messages, bytes } = self.in_flight.remove(number)?;
         let count = messages.len();
         self.messages_in_flight -= count;
         self.bytes_in_flight -= bytes;

@@ -2,6 +2,7 @@
 
 use super::{
     command::{Command, CommandSender},
+    numbered::Numbered,
     outcome::Outcome,
     subscriber::Subscriber,
 };
@@ -13,8 +14,7 @@ use futures_util::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World, within};
 use std::{
-    any::Any, collections::BTreeMap, future::poll_fn, panic::AssertUnwindSafe, sync::Arc,
-    task::Poll, time::Duration,
+    any::Any, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration,
 };
 use tokio::task::coop;
 
@@ -40,7 +40,7 @@ pub(crate) struct Runner {
     /// For tasks to report their end.
     commands: CommandSender,
     /// By the number of the delivery.
-    handles: BTreeMap<u64, Handle>,
+    handles: Numbered<Handle>,
     /// These are first polled in the order in which they were added.
     ordered: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
 }
@@ -53,7 +53,7 @@ enum Handle {
 
 impl Runner {
     pub(crate) fn new(world: Arc<dyn World>, commands: CommandSender) -> Self {
-        Self { world, commands, handles: BTreeMap::new(), ordered: FuturesUnordered::new() }
+        Self { world, commands, handles: Numbered::new(), ordered: FuturesUnordered::new() }
     }
 
     /// Runs a delivery. Its end comes as [`Command::Ended`], or from [`Runner::ordered_outcomes`].
@@ -114,18 +114,18 @@ impl Runner {
 
     /// Whether a cancelled delivery has yet to report its end.
     pub(crate) fn is_cancelling(&self) -> bool {
-        self.handles.values().any(|handle| matches!(handle, Handle::Cancelled))
+        self.handles.iter().any(|(_, handle)| matches!(handle, Handle::Cancelled))
     }
 
     /// Forgets a delivery that has reported its end.
     pub(crate) fn forget(&mut self, number: u64) {
-        self.handles.remove(&number);
+        self.handles.remove(number);
     }
 }
 
 impl Drop for Runner {
     fn drop(&mut self) {
-        self.cancel(self.handles.keys().copied().collect());
+        self.cancel(self.handles.iter().map(|(number, _)| number).collect());
     }
 }
 

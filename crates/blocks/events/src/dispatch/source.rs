@@ -74,6 +74,9 @@ impl<'a> LogSource<'a> {
 
     /// The payloads that `batch` lacks, by index.
     pub(super) fn downloads_for(mut self, batch: &[Delivery]) -> Vec<(usize, Download)> {
+        if self.downloads.is_empty() {
+            return Vec::new();
+        }
         let indexed = batch.iter().enumerate();
         indexed
             .filter_map(|(index, message)| Some((index, self.downloads.remove(&message.stamp)?)))

@@ -59,7 +59,7 @@ impl PreparedPublish {
         let is_new_topic = cached_keys.is_none();
         let keys = cached_keys.unwrap_or_else(|| Arc::new(TopicKeys::new(broker, topic)));
         let mut writes = Vec::with_capacity(messages.len() + 2);
-        let mut ids = Vec::new();
+        let mut ids = Vec::with_capacity(messages.len());
         let mut bytes = 0;
         let mut any_urgent = false;
         let mut uploads = Vec::new();

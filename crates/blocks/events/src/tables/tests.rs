@@ -97,3 +97,20 @@ proptest! {
         prop_assert_eq!(TopicKeys::new("b", &other).all().contains(&key), one == other);
     }
 }
+
+proptest! {
+    #[test]
+    fn fields_are_found_as_by_the_decoder(size in 0..20_000_usize, time: u64, at: usize, byte: u8) {
+        let data = vec![0x3a; size].into();
+        let key = "k".repeat(size % 200);
+        let message = Message { data, key, published_at_ms: time >> (size % 64), urgent: true, ..Message::default() };
+        let whole = message.encode_record();
+        let from_end = whole.len() - 1 - at % whole.len().min(30);
+        let damaged = |at: usize| [&whole[..at], &[byte], &whole[at + 1..]].concat();
+        for stored in [whole.to_vec(), whole[..from_end].to_vec(), damaged(from_end), damaged(at % 2)] {
+            for wanted in 1..=11 {
+                prop_assert_eq!(super::field(&stored, wanted), super::decode_to_field(&stored, wanted));
+            }
+        }
+    }
+}
