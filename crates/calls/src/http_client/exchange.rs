@@ -15,21 +15,21 @@ use super::{
     Outgoing, Upload,
     admission::Permit,
     correct_length,
-    http1::{ExchangeError, Http1Connection, RequestBody},
-    http1_body::{Http1Body, ResponseBody},
+    http1::{Destination, Http1Connection, Http1Error},
+    http1_body::response_body,
     http2::{self, Http2Connection},
     idle_timeout::{IdleTimeout, with_idle_timeout},
     pool::{Connection, Pool, Reuse},
     proxy_route::ProxyError,
 };
-use crate::{Body, BoxError, CallError, Phase, Timeouts, body, marks};
+use crate::{Body, BoxError, CallError, Phase, Timeouts, marks};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TRANSFER_ENCODING},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, HOST},
     uri::{Authority, PathAndQuery, Scheme},
 };
 use outrigger_kernel::BoxFuture;
-use std::{error::Error, io, pin::pin, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 /// A later close has not crossed the request on its way. A server that closes without having read the request resets the connection.
 const CROSSES_WITHIN: Duration = Duration::from_millis(500);
@@ -95,104 +95,53 @@ impl Pool {
 
     async fn exchange_http1(
         self: &Arc<Self>,
-        connection: Box<Http1Connection>,
-        reused: bool,
+        mut connection: Box<Http1Connection>,
+        is_reused: bool,
         outgoing: &mut Outgoing,
         timeouts: Timeouts,
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
-        let spare = if reused { outgoing.replay() } else { None };
-        let traffic = Arc::clone(&connection.traffic);
-        let read = traffic.read();
-        let written = traffic.written();
-        let request = self.request_for_http1(outgoing);
+        let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
+        connection.begin(&outgoing.head, upload, self.destination());
         let began = self.world().mono();
-        let upload = request.body().progress();
-        let may_repeat = is_idempotent(request.method())
-            && outgoing.head.extensions.get::<crate::SentOnce>().is_none();
-        let waiting = IdleTimeout::before_response(timeouts);
-        let exchanged = {
-            // Pinned here, since each future around it would hold it twice, and copy it.
-            let exchange = pin!(connection.exchange(request));
-            with_idle_timeout(&**self.world(), waiting, || traffic.written(), exchange).await
-        };
-        let failed = match exchanged {
+        let error = match connection.response(&**self.world(), timeouts).await {
             Err(_timed_out) => return Err(Next::Fail(self.timeout_error(Phase::Answer))),
-            Ok(Ok((response, _))) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            Ok(Ok(response)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 return Err(Next::Fail(
                     self.broken("it switched protocols without being asked to", false),
                 ));
             }
-            Ok(Ok((response, mut connection))) => {
-                if !reused && let Some(connection) = &mut connection {
+            Ok(Ok(response)) => {
+                if !is_reused {
                     connection.note_keep_alive(response.headers());
                 }
-
-                let done = upload.is_none_or(|upload| upload.ended());
-                let (mut head, incoming) = response.into_parts();
-                head.version = Version::HTTP_11;
-
-                let timeouts = timeouts_for(&head.headers, timeouts);
-                let permit = permit.take();
-                let body = match Http1Body::begin(
-                    incoming, connection, done, timeouts, self, traffic, permit,
-                ) {
-                    ResponseBody::Whole(None) => body::empty(),
-                    ResponseBody::Whole(Some(content)) => body::full(content),
-                    ResponseBody::Streaming(rest) => Body::new(*rest),
-                };
-                return Ok(Response::from_parts(head, body));
+                let timeouts = || timeouts_for(response.headers(), timeouts);
+                let body = response_body(connection, self, timeouts, permit.take());
+                return Ok(response.map(|()| body));
             }
-            Ok(Err(failed)) => failed,
+            Ok(Err(Http1Error::Upload(fault))) => {
+                return Err(Next::Fail(CallError::RequestBody(fault)));
+            }
+            Ok(Err(error)) => error,
         };
-        if let Some(fault) = upload.and_then(|upload| upload.take_fault()) {
-            return Err(Next::Fail(CallError::RequestBody(fault)));
+
+        let nothing_sent = !connection.has_written();
+        let may_repeat = is_idempotent(&outgoing.head.method)
+            && outgoing.head.extensions.get::<crate::SentOnce>().is_none();
+        let was_stale = is_reused
+            && !connection.has_read()
+            && (self.world().mono().since(began) < CROSSES_WITHIN || error.is_reset());
+        if nothing_sent || (may_repeat && was_stale) {
+            outgoing.upload = connection.take_upload();
         }
-
-        let ExchangeError { error, request } = failed;
-        let nothing_sent = request.is_some() || traffic.written() == written;
-        let was_stale = self.world().mono().since(began) < CROSSES_WITHIN || is_reset(&error);
-        let repeatable = nothing_sent || (may_repeat && was_stale && traffic.read() == read);
-        let restored = match (request, spare) {
-            (Some(request), _) => {
-                let (head, body) = request.into_parts();
-                outgoing.head = head;
-                outgoing.upload = body.upload;
-                true
-            }
-            (None, Some(spare)) if repeatable => {
-                *outgoing = spare;
-                true
-            }
-            _ => false,
-        };
-        if reused && restored {
+        if is_reused && !matches!(outgoing.upload, Upload::Gone) {
             return Err(Next::Retry);
         }
         Err(Next::Fail(self.broken(error, nothing_sent)))
     }
 
-    pub(super) fn request_for_http1(&self, outgoing: &mut Outgoing) -> Request<RequestBody> {
-        let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
-        let mut request = Request::new(RequestBody::new(upload));
-        *request.method_mut() = outgoing.head.method.clone();
-        *request.uri_mut() = origin_form(&outgoing.head.uri);
-        *request.headers_mut() = std::mem::take(&mut outgoing.head.headers);
-
-        let length = request.body().upload.length();
-        let headers = request.headers_mut();
-        headers.insert(HOST, headers.get(marks::GATEWAY).unwrap_or(self.authority()).clone());
-        if length.is_none() && outgoing.head.method == Method::GET {
-            // The library sends no body with a GET unless it is told how.
-            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
-
-        correct_length(headers, length);
-        join_cookies(headers);
-        if let Some(proxy) = self.forwarding_proxy() {
-            proxy.address(&mut request, self.authority());
-        }
-        request
+    pub(super) fn destination(&self) -> Destination<'_> {
+        Destination { authority: self.authority(), proxy: self.forwarding_proxy() }
     }
 
     pub(super) fn broken(&self, error: impl Into<BoxError>, nothing_sent: bool) -> CallError {
@@ -320,13 +269,6 @@ fn origin_form(uri: &Uri) -> Uri {
     Uri::from(uri.path_and_query().cloned().unwrap_or_else(root))
 }
 
-fn is_reset(error: &hyper::Error) -> bool {
-    let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
-    cause.is_some_and(|cause| {
-        matches!(cause.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe)
-    })
-}
-
 /// Whether the method is idempotent (RFC 9110).
 fn is_idempotent(method: &Method) -> bool {
     [Method::GET, Method::HEAD, Method::PUT, Method::DELETE, Method::OPTIONS, Method::TRACE]
@@ -345,13 +287,4 @@ fn timeouts_for(headers: &HeaderMap, timeouts: Timeouts) -> Timeouts {
     let is_message_stream =
         kind.starts_with(b"application/grpc") || kind.starts_with(b"text/event-stream");
     if is_message_stream { Timeouts { idle: timeouts.stream_idle, ..timeouts } } else { timeouts }
-}
-
-/// Over HTTP/2 a browser sends each cookie as a field of its own, and HTTP/1.1 has one field for all (RFC 9113, 8.2.3).
-fn join_cookies(headers: &mut http::HeaderMap) {
-    let cookies = headers.get_all(COOKIE);
-    if cookies.iter().nth(1).is_some() {
-        let joined = cookies.iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(&b"; "[..]);
-        headers.extend(HeaderValue::from_bytes(&joined).map(|cookie| (Some(COOKIE), cookie)));
-    }
 }

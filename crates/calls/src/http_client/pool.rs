@@ -337,7 +337,7 @@ impl Pool {
                 continue;
             }
             if unused > CHECK_AFTER {
-                connection.traffic.check_alive();
+                connection.traffic().check_alive();
             }
             return Some(connection);
         }
@@ -426,14 +426,13 @@ impl Pool {
         self.is_http1.store(true, Ordering::Relaxed);
 
         let lifetime = self.lifetime(connected.is_other_address);
-        let connection = Http1Connection::open(connected.io, lifetime, self.world.mono()).await;
-        let connection = connection.map_err(|error| broken(error.into()))?;
+        let connection = Http1Connection::new(connected.io, lifetime, self.world.mono());
         Ok(Connection::Http1 { connection, is_reused: false })
     }
 
     /// Returns a connection to the pool for the next exchange, if it can take one.
-    pub(super) fn take_back(self: &Arc<Self>, connection: Option<Box<Http1Connection>>) {
-        let Some(mut connection) = connection.and_then(Http1Connection::recycle) else { return };
+    pub(super) fn take_back(self: &Arc<Self>, connection: Box<Http1Connection>) {
+        let Some(mut connection) = connection.recycle() else { return };
         connection.used = self.world.mono();
         connection.count();
         if connection.is_spent(connection.used) {
@@ -453,7 +452,8 @@ impl Pool {
 
     /// Starts the task that closes idle connections, unless it is running.
     fn sweep_later(self: &Arc<Self>) {
-        if self.sweeping.swap(true, Ordering::AcqRel) {
+        // Reading first leaves the flag in the caches of all cores.
+        if self.sweeping.load(Ordering::Acquire) || self.sweeping.swap(true, Ordering::AcqRel) {
             return;
         }
 

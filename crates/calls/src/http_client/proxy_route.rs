@@ -6,11 +6,7 @@ use super::{
     stream::{Socket, Transport},
 };
 use crate::Base;
-use http::{
-    HeaderValue, Request, StatusCode, Uri,
-    header::PROXY_AUTHORIZATION,
-    uri::{Authority, Scheme},
-};
+use http::{HeaderValue, StatusCode};
 use rustls::pki_types::ServerName;
 use std::{io, sync::Once};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -50,7 +46,7 @@ impl ProxyRoute {
         self.proxy.as_ref().map_err(|bad| io::Error::other(*bad))
     }
 
-    fn login(&self) -> Option<&HeaderValue> {
+    pub(super) fn login(&self) -> Option<&HeaderValue> {
         self.proxy.as_ref().ok()?.login()
     }
 
@@ -102,20 +98,6 @@ impl ProxyRoute {
             Some(status) => ProxyError::Refused(status),
             None => ProxyError::NotHttp,
         }))
-    }
-
-    /// Addresses a request that the proxy is to forward to `authority`: it needs the whole URL, and the proxy's login.
-    pub(super) fn address<B>(&self, request: &mut Request<B>, authority: &HeaderValue) {
-        let mut parts = request.uri().clone().into_parts();
-        parts.scheme = Some(Scheme::HTTP);
-        parts.authority = Authority::try_from(authority.as_bytes()).ok();
-        // All three parts come from URLs that were parsed before.
-        if let Ok(url) = Uri::from_parts(parts) {
-            *request.uri_mut() = url;
-        }
-        if let Some(login) = self.login() {
-            request.headers_mut().insert(PROXY_AUTHORIZATION, login.clone());
-        }
     }
 }
 

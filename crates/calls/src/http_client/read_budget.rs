@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 /// The sum of one read of each body, as far as the limits of a read allow.
 const BUDGET_BYTES: usize = 2 << 20;
-const READ_BYTES_MIN: usize = 8 << 10;
-pub(super) const READ_BYTES_MAX: usize = 128 << 10;
+pub(super) const READ_BYTES_MIN: usize = 8 << 10;
+const READ_BYTES_MAX: usize = 128 << 10;
 
 static BODIES: AtomicUsize = AtomicUsize::new(0);
 
@@ -35,6 +35,12 @@ impl Drop for Share {
     }
 }
 
+/// The size of a read that the budget allows now.
+pub(super) fn read_bytes_max() -> usize {
+    let bodies = BODIES.load(Ordering::Relaxed).next_power_of_two();
+    (BUDGET_BYTES / bodies).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
+}
+
 /// Reads from `socket` as much as the process's budget for streamed bodies allows.
 ///
 /// # Errors
@@ -44,8 +50,7 @@ pub fn poll_read_in_budget(
     cx: &mut Context<'_>,
     buffer: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<()>> {
-    let bodies = BODIES.load(Ordering::Relaxed).next_power_of_two();
     // One byte less, since hyper doubles a buffer that a read has filled.
-    let bytes = (BUDGET_BYTES / bodies).clamp(READ_BYTES_MIN, READ_BYTES_MAX) - 1;
+    let bytes = read_bytes_max() - 1;
     Pin::new(&mut socket.take(bytes as u64)).poll_read(cx, buffer)
 }

@@ -108,6 +108,11 @@ impl CountedStream {
         &self.traffic
     }
 
+    /// Whether a write has found the connection closed.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.is_some()
+    }
+
     /// Fails if the peer has closed the connection, or has sent data on an idle plain connection: such data (a 408, for
     /// instance) is not the response to the request about to be sent. Under TLS, data may be session tickets.
     fn still_idle(&self) -> io::Result<()> {
@@ -177,7 +182,7 @@ impl AsyncRead for CountedStream {
         }
 
         let before = buf.filled().len();
-        ready!(super::poll_read_in_budget(&mut self.stream, cx, buf))?;
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         let read = buf.filled().len().saturating_sub(before);
         self.traffic.count_read(read);
         match self.closed {

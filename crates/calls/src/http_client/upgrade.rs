@@ -4,7 +4,7 @@
 use super::{
     Outgoing, Upload,
     admission::Permit,
-    idle_timeout::{IdleTimeout, with_idle_timeout},
+    http1_body::response_body,
     pool::{Connection, Pool, Reuse},
 };
 use crate::{Body, CallError, Phase, Timeouts, body, marks, observed_body::observed};
@@ -12,10 +12,9 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{CONNECTION, UPGRADE},
 };
-use hyper_util::rt::TokioIo;
 use outrigger_kernel::BoxFuture;
-use std::sync::Arc;
-use tokio::sync::oneshot;
+use std::{io::Cursor, sync::Arc};
+use tokio::{io::AsyncReadExt, sync::oneshot};
 
 impl Pool {
     /// A response other than 101 is returned as it is.
@@ -26,41 +25,37 @@ impl Pool {
         permit: Permit,
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
-            let Connection::Http1 { connection, .. } =
+            let Connection::Http1 { mut connection, .. } =
                 self.connection(Reuse::Never, timeouts).await?
             else {
                 let reason = "an upgrade needs HTTP/1.1, and it speaks HTTP/2";
                 return Err(CallError::BadTarget { target: self.name().to_owned(), reason });
             };
 
-            let upload = std::mem::replace(&mut outgoing.upload, Upload::Empty).into_body();
-            let mut request = self.request_for_http1(outgoing);
-            let world = self.world();
-            let protocol = request
-                .headers_mut()
-                .remove(marks::UPGRADE)
-                .unwrap_or(HeaderValue::from_static(""));
-            request.headers_mut().extend([
+            let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone).into_body();
+            let headers = outgoing.headers_mut();
+            let protocol = headers.remove(marks::UPGRADE).unwrap_or(HeaderValue::from_static(""));
+            headers.extend([
                 (CONNECTION, HeaderValue::from_static("upgrade")),
                 (UPGRADE, protocol.clone()),
             ]);
 
-            let traffic = Arc::clone(&connection.traffic);
-            let waiting = IdleTimeout::before_response(timeouts);
-            let sending = connection.send_last(request, &**world);
-            let sent = with_idle_timeout(&**world, waiting, || traffic.written(), sending).await;
-            let mut response = sent
+            let world = self.world();
+            connection.begin(&outgoing.head, Upload::Empty, self.destination());
+            let received = connection.response(&**world, timeouts).await;
+            let mut response = received
                 .map_err(|_| self.timeout_error(Phase::Answer))?
                 .map_err(|error| self.broken(error, false))?;
             response.headers_mut().remove(marks::UPGRADE);
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                return Ok(response.map(body::streamed));
+                connection.retire();
+                let body = response_body(connection, self, || timeouts, None);
+                return Ok(response.map(|()| body));
             }
 
-            let upgraded = hyper::upgrade::on(&mut response)
-                .await
-                .map_err(|error| self.broken(error, false))?;
-            let (reader, writer) = tokio::io::split(TokioIo::new(upgraded));
+            let (socket, early) = connection.into_upgraded();
+            let (reader, writer) = tokio::io::split(socket);
+            let reader = Cursor::new(early).chain(reader);
             let (is_read, unread) = oneshot::channel::<()>();
 
             // In a task of its own, since neither direction may wait for the other.
@@ -76,7 +71,7 @@ impl Pool {
             response.headers_mut().insert(marks::UPGRADE, protocol);
 
             let mut held = Some((permit, is_read));
-            Ok(response.map(|_| {
+            Ok(response.map(|()| {
                 observed(body::from_reader(reader), move |_, is_last| {
                     drop(held.take_if(|_| is_last))
                 })
