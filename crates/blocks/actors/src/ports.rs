@@ -1,9 +1,14 @@
 //! The two ways out of the block: to its app, and to the other hosts. The messages between hosts are protocol buffers.
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use outrigger_jobs::Job;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::StoreFault;
+use prost::{
+    DecodeError,
+    encoding::{DecodeContext, WireType},
+};
+use std::sync::Arc;
 
 /// The app that has the actors' code.
 pub trait App: Send + Sync + 'static {
@@ -138,12 +143,40 @@ pub struct Message {
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum Order {
     #[prost(message, tag = "3")]
-    Call(Call),
+    Call(SharedCall),
     #[prost(message, boxed, tag = "4")]
     Timer(Box<Timer>),
     /// Counts the active actors of the type, and describes up to this many.
     #[prost(uint32, tag = "5")]
     Report(u32),
+}
+
+/// A [`Call`], and encoded as one. Its turn may outlast its message, and shares it instead of copying it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct SharedCall(pub(crate) Arc<Call>);
+
+impl prost::Message for SharedCall {
+    fn encode_raw(&self, buffer: &mut impl BufMut) {
+        self.0.encode_raw(buffer);
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        wire_type: WireType,
+        buffer: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        Arc::make_mut(&mut self.0).merge_field(tag, wire_type, buffer, context)
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.encoded_len()
+    }
+
+    fn clear(&mut self) {
+        Arc::make_mut(&mut self.0).clear();
+    }
 }
 
 /// The answer to a [`Message`].
@@ -255,4 +288,16 @@ impl ActorError {
 /// Whether an SDK has made up the name of this timer. The actor's activation hook would set such a timer a second time.
 pub(crate) fn is_unnamed(id: &str, name: &str) -> bool {
     name.strip_prefix(id).is_some_and(|rest| rest.starts_with("_Timer_"))
+}
+
+#[cfg(test)]
+#[test]
+fn a_shared_call_is_encoded_as_a_call() {
+    use prost::Message as _;
+    let headers = vec![Header { name: "a".to_owned(), value: "b".into() }];
+    let call = Call { method: "add".to_owned(), headers, patience_ms: 7, ..Call::default() };
+    let encoded = call.encode_length_delimited_to_vec();
+    let shared = SharedCall(Arc::new(call));
+    assert_eq!(shared.encode_length_delimited_to_vec(), encoded);
+    assert_eq!(SharedCall::decode_length_delimited(&*encoded).unwrap(), shared);
 }

@@ -5,7 +5,7 @@
 use crate::{
     actors::Actors,
     placement::{Owners, Placement},
-    ports::{ActorError, Call, Cause, Message, Order, Reply, Report, Response, Timer},
+    ports::{ActorError, Call, Cause, Message, Order, Reply, Report, Response, SharedCall, Timer},
     tables::slot_of,
 };
 use outrigger_coordination::GroupStatus;
@@ -38,7 +38,7 @@ impl Actors {
     /// # Errors
     /// See [`Cause`]. After [`Cause::Unanswered`] the method may have run.
     pub async fn call(&self, actor: (&str, &str), call: Call) -> Result<Reply, ActorError> {
-        Ok(self.route(&message(actor, Order::Call(call))).await?.reply)
+        Ok(self.route(&message(actor, Order::Call(SharedCall(Arc::new(call))))).await?.reply)
     }
 
     /// Starts, replaces or removes a timer of an actor, wherever it is.
@@ -65,7 +65,7 @@ impl Actors {
         let mut response = Response::default();
         let done = match (self.hosted(actor_type), order) {
             (Some(hosted_type), Some(Order::Call(call))) => {
-                hosted_type.call(id, call).await.map(|reply| response.reply = reply)
+                hosted_type.call(id, &call.0).await.map(|reply| response.reply = reply)
             }
             (Some(hosted_type), Some(Order::Timer(timer))) => hosted_type.set_timer(id, timer),
             (Some(hosted_type), Some(Order::Report(limit))) => {

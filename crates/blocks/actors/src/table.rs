@@ -120,7 +120,12 @@ pub(crate) struct Visit {
 
 impl Visit {
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Actor) -> T) -> T {
-        change(self.actor_type.partition(self.slot).actors.entry(Arc::clone(&self.id)).or_default())
+        let actors = &mut self.actor_type.partition(self.slot).actors;
+        // `entry` would take a share in the id, although the entry is there for all but the first call.
+        match actors.get_mut(&*self.id) {
+            Some(actor) => change(actor),
+            None => change(actors.entry(Arc::clone(&self.id)).or_default()),
+        }
     }
 }
 

@@ -67,7 +67,11 @@ impl Drop for Turn {
 
 impl ActorType {
     /// Runs a method, if the actor is owned here or the call belongs to its turn.
-    pub(crate) async fn call(self: &Arc<Self>, id: &str, call: &Call) -> Result<Reply, ActorError> {
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        id: &str,
+        call: &Arc<Call>,
+    ) -> Result<Reply, ActorError> {
         let visit = self.visit(id);
         let turn = match visit.reenter(&call.chain)? {
             Some(tenure) => Turn {
@@ -85,13 +89,13 @@ impl ActorType {
                 {
                     return Err(Cause::Claimed.because(&claim.member));
                 }
-                let what = format!("the method {}", call.method);
+                let what = ["the method ", &call.method].concat();
                 let wait = Wait::Behind(Duration::from_millis(call.patience_ms));
                 visit.enter(tenure, (what, &call.chain), wait).await?
             }
         };
 
-        let call = call.clone();
+        let call = Arc::clone(call);
         let mut running = RunningTurn { shared: &self.shared, work: None };
         let result = running
             .work

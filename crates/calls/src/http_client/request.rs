@@ -25,7 +25,8 @@ use std::{
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
 
 /// Headers of one connection, besides `TE` and those that `Connection` names.
-fn is_hop_by_hop(name: &HeaderName) -> bool {
+#[must_use]
+pub fn is_hop_by_hop(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),
         "connection" | "keep-alive" | "proxy-connection" | "proxy-authenticate" | "proxy-authorization" | "transfer-encoding" | "upgrade" | "http2-settings"

@@ -3,7 +3,7 @@
 use super::{
     codes,
     faults::of_store,
-    headers::to_headers,
+    headers::{find_header, to_headers},
     operation::{self, Invocation, hosting, is_upsert},
     service::open_state,
     stream::any,
@@ -58,7 +58,7 @@ async fn invoke(
     let mut headers = to_headers(&headers);
     headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static(names::JSON));
     for name in [super::CHAIN_HEADER, names::IDEMPOTENCY_KEY] {
-        if let Some(value) = of_call.as_ref().get(name) {
+        if let Some(value) = find_header(of_call.as_ref(), name) {
             headers.entry(name).or_insert(value.clone());
         }
     }
@@ -66,7 +66,7 @@ async fn invoke(
     let call = Invocation {
         method: &sent.method,
         query: "",
-        headers,
+        headers: &headers,
         body: sent.data,
         deadline: x.named_deadline,
         is_http: false,

@@ -4,6 +4,7 @@ use super::{
     ERROR_HEADER,
     faults::result_too_large,
     headers::{from_headers, to_headers},
+    names::is_plain,
 };
 use crate::{ActorError, Call, Cause, Reply, Request, turn::NO_METHOD};
 use http::{StatusCode, request::Parts};
@@ -16,6 +17,9 @@ use outrigger_server::{
     idempotency::{KeyedCall, refusal_text},
     names,
 };
+
+/// The room in the path of a usual call for all but the type and the id of its actor.
+const USUAL_PATH_REST_BYTES: usize = 48;
 
 /// Runs `sending`, which sends `request` to the app, unless its key has a stored response.
 pub(super) async fn send(
@@ -58,19 +62,36 @@ fn has_thrown(reply: &Reply) -> bool {
     reply.headers.iter().any(|header| header.name == ERROR_HEADER)
 }
 
-/// The path and the query of a call at an HTTP app.
-pub(super) fn address_of(actor_path: &str, call: &Call) -> String {
-    let method: Vec<_> = call.method.split('/').map(url::segment).collect();
-    let mark = if call.query.is_empty() { "" } else { "?" };
-    format!("{actor_path}/method/{}{mark}{}", method.join("/"), call.query)
+/// The path and the query of a call at an HTTP app, from the [path](path_of) of its actor.
+pub(super) fn address_of(mut path: String, call: &Call) -> String {
+    path.push_str("/method");
+    call.method.split('/').for_each(|name| push_segment(&mut path, name));
+    if !call.query.is_empty() {
+        path.push('?');
+        path.push_str(&call.query);
+    }
+    path
 }
 
 pub(super) fn path_of((actor_type, id): (&str, &str)) -> String {
-    format!("/actors/{}/{}", url::segment(actor_type), url::segment(id))
+    let mut path = String::with_capacity(actor_type.len() + id.len() + USUAL_PATH_REST_BYTES);
+    path.push_str("/actors");
+    push_segment(&mut path, actor_type);
+    push_segment(&mut path, id);
+    path
+}
+
+fn push_segment(path: &mut String, name: &str) {
+    path.push('/');
+    if is_plain(name) {
+        path.push_str(name);
+    } else {
+        path.push_str(&url::segment(name));
+    }
 }
 
 fn head_of(actor: (&str, &str), call: &Call) -> Result<Parts, ActorError> {
-    let request = http::Request::put(address_of(&path_of(actor), call)).body(());
+    let request = http::Request::put(address_of(path_of(actor), call)).body(());
     let (mut head, ()) =
         request.map_err(|error| Cause::Failed.because(error.to_string()))?.into_parts();
     head.headers = to_headers(&call.headers);
@@ -109,4 +130,18 @@ async fn once(
         .await
         .map_err(|error| Cause::Unanswered.because(error.to_string()))?;
     Ok(Reply { headers: from_headers(head.headers), body, cancels: false })
+}
+
+#[cfg(test)]
+#[test]
+fn each_segment_of_an_address_is_escaped() {
+    let address = |actor, method: &str, query: &str| {
+        let call = Call { method: method.to_owned(), query: query.to_owned(), ..Call::default() };
+        address_of(path_of(actor), &call)
+    };
+    assert_eq!(address(("Cart", "7"), "add", ""), "/actors/Cart/7/method/add");
+    assert_eq!(
+        address(("a b", ".."), "x/%/ü", "q=1"),
+        "/actors/a%20b/%2E%2E/method/x/%25/%C3%BC?q=1"
+    );
 }

@@ -82,12 +82,11 @@ async fn invoke(
     request: Request<'_, InvokeActor>,
 ) -> Result<WithHeaders<Content>, Fault> {
     let [actor_type, id, method] = request.path()?;
-    let headers = x.parts.headers.clone();
     let body = request.bytes().await?.clone();
     let sent = Invocation {
         method: &method,
         query: x.raw_query(),
-        headers,
+        headers: &x.parts.headers,
         body,
         deadline: x.named_deadline,
         is_http: true,

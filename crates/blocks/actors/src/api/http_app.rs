@@ -10,7 +10,7 @@ use super::{
     CHAIN_HEADER,
     faults::result_too_large,
     guarded,
-    headers::{from_headers, to_headers},
+    headers::{find_header, from_headers, to_headers},
     names::Types,
     store::UsedStore,
     times,
@@ -18,7 +18,7 @@ use super::{
 use crate::{ActorError, App, Cause, Reply, Request, TypeSettings, metrics};
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderValue, Method, StatusCode,
+    HeaderMap, HeaderValue, Method, StatusCode, Uri,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
 use outrigger_calls::{AppChannel, Body, CallError, Health, SentOnce, Timeouts, body};
@@ -32,6 +32,7 @@ use serde::Serialize;
 use serde_json::{Value, value::RawValue};
 use std::{
     future::pending,
+    pin::pin,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -327,7 +328,9 @@ impl HttpApp {
             Trace::root(&*host.world, host.settings.sampling_rate.get())
                 .write(sent.headers_mut(), host.telemetry.exports());
         }
-        if let Some(chain) = HeaderValue::from_str(chain).ok().filter(|chain| !chain.is_empty()) {
+        if !chain.is_empty()
+            && let Ok(chain) = HeaderValue::from_str(chain)
+        {
             sent.headers_mut().insert(CHAIN_HEADER, chain);
         }
         // Only a handler that passes its chain on shows that a call is its own.
@@ -358,9 +361,9 @@ impl HttpApp {
             Err(_) => Bytes::new(),
         };
 
-        let cancels = head.headers.contains_key("x-daprremindercancel");
-        let is_error = head.headers.contains_key(super::ERROR_HEADER)
-            && !matches!(request, Request::Method(_));
+        let cancels = find_header(&head.headers, "x-daprremindercancel").is_some();
+        let is_error = !matches!(request, Request::Method(_))
+            && head.headers.contains_key(super::ERROR_HEADER);
         match (head.status, request) {
             (StatusCode::OK, _) if !is_error => {
                 Ok(Reply { headers: from_headers(head.headers), body, cancels })
@@ -398,7 +401,7 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
         )
     };
     let (uri, content) = match request {
-        Request::Method(call) => (guarded::address_of(&path, call), call.body.clone()),
+        Request::Method(call) => (guarded::address_of(path, call), call.body.clone()),
         Request::Reminder(name, job) => firing(
             "remind",
             name,
@@ -420,17 +423,17 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
                 },
             )
         }
-        Request::Deactivate { .. } => (path.clone(), Bytes::new()),
+        Request::Deactivate { .. } => (path, Bytes::new()),
     };
 
     let method =
         if matches!(request, Request::Deactivate { .. }) { Method::DELETE } else { Method::PUT };
-    let built = http::Request::builder()
-        .method(method)
-        .uri(uri)
-        .extension(SentOnce)
-        .body(body::full(content));
-    let mut built = built.map_err(|error| Cause::Failed.because(error.to_string()))?;
+    // Not with a builder, which moves the whole head for each of its parts.
+    let mut built = http::Request::new(body::full(content));
+    *built.method_mut() = method;
+    *built.uri_mut() =
+        Uri::try_from(uri).map_err(|error| Cause::Failed.because(error.to_string()))?;
+    built.extensions_mut().insert(SentOnce);
     match request {
         Request::Method(call) => *built.headers_mut() = to_headers(&call.headers),
         Request::Deactivate { .. } => {}
@@ -448,9 +451,12 @@ impl App for HttpApp {
     ) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
             let host = self.host.upgrade().ok_or_else(ActorError::moved)?;
-            self.store.admit(&host, actor, request).await?;
-            let result =
-                guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
+            if matches!(request, Request::Reminder(..)) {
+                Box::pin(self.store.admit(&host, actor, request)).await?;
+            }
+            // Pinned here, since each future that took it by value would have room for it again.
+            let sending = pin!(self.send(&host, actor, request, chain));
+            let result = guarded::send(&host, actor, request, sending).await;
             if result.is_err() && matches!(request, Request::Reminder(..)) {
                 self.has_failed.store(true, Relaxed);
             }

@@ -4,13 +4,13 @@ use super::{
     CHAIN_HEADER, codes,
     faults::of_store,
     fence,
-    headers::from_headers,
-    names::{Actor, NAME_BYTES_MAX, check, check_name, check_type},
+    headers::{find_header, from_headers, with_trace},
+    names::{Actor, NAME_BYTES_MAX, check, check_name, check_type, is_plain},
     service::{Service, find, open_state},
     shared_keys::SharedKeys,
     times::Written,
 };
-use crate::{ActorError, Call, Cause, Ownership, Reply, Setting, Timer, tables::TYPES};
+use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Setting, Timer, tables::TYPES};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use outrigger_coordination::Fence;
@@ -58,6 +58,9 @@ impl Component for ActorPolicy {
 
 /// The name of a method without the segments that could lead out of its actor.
 fn clean_method(method: &str) -> Result<String, Fault> {
+    if is_plain(method) {
+        return Ok(method.to_owned());
+    }
     let mut segments = Vec::new();
     for segment in method.split('/') {
         match segment {
@@ -73,7 +76,7 @@ fn clean_method(method: &str) -> Result<String, Fault> {
 pub(super) struct Invocation<'a> {
     pub(super) method: &'a str,
     pub(super) query: &'a str,
-    pub(super) headers: HeaderMap,
+    pub(super) headers: &'a HeaderMap,
     pub(super) body: Bytes,
     pub(super) deadline: Option<Deadline>,
     pub(super) is_http: bool,
@@ -83,19 +86,16 @@ pub(super) async fn call(
     host: &Host,
     trace: &Trace,
     actor: Actor<'_>,
-    mut sent: Invocation<'_>,
+    sent: Invocation<'_>,
 ) -> Result<Reply, Fault> {
     let world = &*host.world;
     let actors = &find(host)?.actors;
     let method = check(actor).and_then(|()| clean_method(sent.method))?;
-    let chain = sent
-        .headers
-        .get(CHAIN_HEADER)
+    let chain = find_header(sent.headers, CHAIN_HEADER)
         .and_then(|value| value.to_str().ok())
         .filter(|chain| chain.len() <= NAME_BYTES_MAX)
         .unwrap_or_default()
         .to_owned();
-    add_headers(host, trace, &mut sent.headers);
 
     let timeout = sent
         .deadline
@@ -108,7 +108,7 @@ pub(super) async fn call(
     let call = Call {
         method,
         query: sent.query.to_owned(),
-        headers: from_headers(sent.headers),
+        headers: passed_headers(host, trace, sent.headers),
         body: sent.body,
         chain,
         patience_ms: timeout.as_millis() as u64,
@@ -154,9 +154,15 @@ pub(super) async fn call(
     result.map_err(|error| of_call(error, sent.is_http))
 }
 
-/// Adds the trace, and to a call with a key its caller, since each app has keys of its own.
-fn add_headers(host: &Host, trace: &Trace, headers: &mut HeaderMap) {
-    trace.write(headers, host.telemetry.exports());
+/// The headers for the actor. They have the trace, and for a call with a key its caller, since each app has keys of its own.
+fn passed_headers(host: &Host, trace: &Trace, sent: &HeaderMap) -> Vec<Header> {
+    let exports = host.telemetry.exports();
+    if let Some(passed) = with_trace(sent, || trace.headers(exports)) {
+        return passed;
+    }
+
+    let mut headers = sent.clone();
+    trace.write(&mut headers, exports);
     if headers.contains_key(names::IDEMPOTENCY_KEY) {
         let namespace = host.name().namespace();
         for (name, value) in
@@ -166,6 +172,7 @@ fn add_headers(host: &Host, trace: &Trace, headers: &mut HeaderMap) {
                 .insert(name, HeaderValue::from_str(value).unwrap_or(HeaderValue::from_static("")));
         }
     }
+    from_headers(headers)
 }
 
 fn failed(why: &dyn std::fmt::Display) -> Fault {
