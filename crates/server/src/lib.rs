@@ -77,6 +77,7 @@ pub mod problems;
 pub mod queues;
 pub mod quotes;
 mod random_id;
+mod rare_headers;
 pub mod recovery;
 pub mod registry;
 mod reply;
@@ -120,5 +121,6 @@ pub use pipeline::http::handle;
 #[doc(hidden)]
 pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use random_id::fresh_id;
+pub use rare_headers::RareHeaders;
 pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};

@@ -40,7 +40,9 @@ pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
 
 /// A 200 response with this content. The content type defaults to JSON, as clients expect.
 pub fn data(content: Bytes, content_type: Option<&str>) -> Reply {
-    let header_value = content_type.and_then(|text| HeaderValue::from_str(text).ok());
+    // The default needs no copy.
+    let other_type = content_type.filter(|text| *text != names::JSON);
+    let header_value = other_type.and_then(|text| HeaderValue::from_str(text).ok());
     reply(StatusCode::OK, header_value.unwrap_or(HeaderValue::from_static(names::JSON)), content)
 }
 

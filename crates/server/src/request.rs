@@ -19,6 +19,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The path without empty segments, `.` and `..`, and without a trailing slash. Borrowed when it was clean already, as
 /// nearly all are.
 pub(crate) fn clean(path: &str) -> Cow<'_, str> {
+    if is_plain(path) {
+        return Cow::Borrowed(path);
+    }
+
     let segments = path.strip_prefix('/');
     let is_clean = |path: &str| {
         path.as_bytes().split(|byte| *byte == b'/').all(|s| !matches!(s, b"" | b"." | b".."))
@@ -36,6 +40,17 @@ pub(crate) fn clean(path: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(format!("/{}", resolved.join("/")))
+}
+
+/// Whether every segment of `path` begins with something other than a dot, which makes the path clean.
+fn is_plain(path: &str) -> bool {
+    let [b'/', rest @ ..] = path.as_bytes() else { return false };
+    // Without a branch, many bytes are compared at once.
+    let has_odd_segment =
+        path.as_bytes().iter().zip(rest).fold(false, |found, (byte, next)| {
+            found | ((*byte == b'/') & matches!(next, b'.' | b'/'))
+        });
+    !has_odd_segment && !path.ends_with('/')
 }
 
 /// Percent-decodes a part of a path or query.
@@ -58,6 +73,9 @@ pub struct Query<'a>(pub &'a str);
 impl<'a> Query<'a> {
     /// The first value of `name`, decoded; undecodable values count as absent.
     pub fn get(self, name: &str) -> Option<Cow<'a, str>> {
+        if self.0.is_empty() {
+            return None;
+        }
         self.pairs().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
@@ -72,6 +90,9 @@ impl<'a> Query<'a> {
     /// The values of all `prefix`ed names, without the prefix; the first of equal names wins.
     pub fn prefixed(self, prefix: &str) -> BTreeMap<String, String> {
         let mut values = BTreeMap::new();
+        if self.0.is_empty() {
+            return values;
+        }
         for (name, value) in self.pairs() {
             if let Some(name) = name.strip_prefix(prefix) {
                 values.entry(name.to_owned()).or_insert_with(|| value.into_owned());
@@ -151,7 +172,10 @@ pub(crate) fn split_raw_path(path: &str) -> Option<(&str, &str)> {
 /// The path of a request for logs, spans and metrics. That of a call by URL can have a password in it.
 pub(crate) fn shown_path(path: &str) -> Cow<'_, str> {
     let has_login = |text: &str| text.contains('@') || text.contains("%40");
-    if has_login(path)
+    // One pass without branches rules out nearly every path.
+    let may_have_login =
+        path.bytes().fold(false, |found, byte| found | matches!(byte, b'@' | b'%'));
+    if may_have_login
         && let Some((address, _)) = split_raw_path(path)
         && has_login(address)
     {
@@ -184,6 +208,10 @@ mod tests {
             ("//", "/"),
             ("/a/b", "/a/b"),
             ("/a/b/", "/a/b"),
+            ("/a/.b/c.", "/a/.b/c."),
+            ("/a/.", "/a"),
+            ("/a/b/..", "/a"),
+            ("a/b", "/a/b"),
             ("//a///b", "/a/b"),
             ("/a/./b/../c", "/a/c"),
             ("/../../a", "/a"),

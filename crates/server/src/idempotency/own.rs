@@ -10,6 +10,7 @@ use crate::{
     errors::{Effect, Fault, catalogue},
     grpc::Call,
     http::Exchange,
+    rare_headers::RareHeaders,
 };
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderValue, Response};
@@ -27,7 +28,7 @@ struct Replayed(Arc<AtomicBool>);
 
 /// Whether `headers` have a key, and the app checks keys.
 pub(crate) fn has_key(host: &Host, headers: &HeaderMap) -> bool {
-    headers.contains_key(&KEY) && with_settings(host, |_| ()).is_some()
+    headers.has_rare(&KEY) && with_settings(host, |_| ()).is_some()
 }
 
 /// Serves a request with a key in a task of its own, and marks the response if it is replayed.

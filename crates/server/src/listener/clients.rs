@@ -8,7 +8,7 @@ use super::{
     proxy_protocol, serve_until_end,
     timeouts::{InFlight, RequestCount, TimeoutStream},
 };
-use crate::Host;
+use crate::{Host, rare_headers::RareHeaders};
 use http::{HeaderValue, Request, Response, header::UPGRADE};
 use hyper::{body::Incoming, upgrade::OnUpgrade};
 use hyper_util::{rt::TokioIo, server::graceful::GracefulConnection};
@@ -176,7 +176,7 @@ pub fn serve_clients(
                 let counted = Arc::clone(&count);
                 let stream = TimeoutStream::new(stream, Arc::clone(&count), Arc::clone(&world));
                 let answer = move |mut request: Request<Incoming>| {
-                    if request.headers().contains_key(UPGRADE) {
+                    if request.headers().has_rare(&UPGRADE) {
                         let held = Arc::new((counted.begin(), Arc::clone(&client), open.token()));
                         let connection = hyper::upgrade::on(&mut request);
                         request.extensions_mut().insert(Upgrading {

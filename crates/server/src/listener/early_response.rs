@@ -31,10 +31,18 @@ where
     H: FnOnce(Request<Body>) -> F,
     F: Future<Output = Response<B>>,
 {
-    let is_small = request.size_hint().exact().is_some_and(|bytes| bytes <= SKIPPED_BYTES_MAX);
+    let length = request.size_hint().exact();
+    let is_small = length.is_some_and(|bytes| bytes <= SKIPPED_BYTES_MAX);
     let is_watched = request.version() == Version::HTTP_11 && !is_small;
     let is_read = is_watched.then(Arc::<AtomicBool>::default);
-    let request = request.map(|body| body::streamed(Watched { body, is_read: is_read.clone() }));
+    let request = request.map(|body| {
+        // An empty body needs no allocation.
+        if length == Some(0) && body.is_end_stream() {
+            body::empty()
+        } else {
+            body::streamed(Watched { body, is_read: is_read.clone() })
+        }
+    });
     handler(request).map(|mut response| {
         if is_read.is_some_and(|is_read| !is_read.load(Ordering::Acquire)) {
             // An upgrade has a value of its own.

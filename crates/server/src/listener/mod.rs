@@ -160,15 +160,16 @@ pub fn serve_grpc(
     let server = Server::new(Arc::clone(&world), host.settings.drain, limits);
     let router = GrpcRouter::new(host, stop.clone());
     let connect = move |socket| {
-        let router = router.clone();
         let open = Arc::new(());
+        let router = router.for_connection(&open);
         let answer = move |request: Request<Incoming>| {
-            if router.is_light(request.uri().path()) {
+            // The connection keeps it, and its calls do not.
+            let _open = &open;
+            let method = router.method(request.uri().path());
+            if method.is_some_and(|(_, rpc)| rpc.is_light) {
                 streams::mark_light();
             }
-            let router = router.for_connection(&open);
-            // Boxed: every future around it would otherwise hold it twice, and copy it.
-            Box::pin(async move { router.answer(request).await })
+            Arc::clone(&router).answer(method, request)
         };
         connection(&builder, &world, socket, answer)
     };

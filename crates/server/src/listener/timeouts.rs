@@ -205,8 +205,7 @@ impl<S> TimeoutStream<S> {
 
     /// Polls the read timeouts. If one has expired, returns what the connection was waiting for.
     fn poll_read_timeout(&mut self, cx: &mut Context<'_>) -> Option<&'static str> {
-        let now = self.world.mono();
-        if self.is_http2() || self.is_serving(now) {
+        if self.is_http2() || self.is_serving(self.world.mono()) {
             return None;
         }
         let (timer, due, what) = match self.head_since {

@@ -11,17 +11,18 @@ use crate::{
     calls,
     errors::{Fault, catalogue},
     grpc::{
-        Call, Serving,
+        Call, Method, Serving,
         body::{Arriving, Rest},
     },
     health::GrpcHealth,
     host::Host,
     http::AdminAudit,
     idempotency,
+    rare_headers::RareHeaders,
     telemetry::trace::{Started, Trace},
     unsupported,
 };
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderName, Request, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use outrigger_calls::grpc::{GRPC_TIMEOUT, parse_timeout};
@@ -40,8 +41,7 @@ const HEALTH_SERVICE: &str = "grpc.health.v1.Health";
 /// The status of an oversized message, as the header `grpc-status` has it.
 const OUT_OF_RANGE: &str = "11";
 
-/// Every service of the port. Cheap to clone: one clone per connection.
-#[derive(Clone)]
+/// Every service of the port.
 pub(crate) struct GrpcRouter {
     host: Arc<Host>,
     stop: CancellationToken,
@@ -57,40 +57,66 @@ impl GrpcRouter {
         Self { host, stop, health, connection: Weak::new() }
     }
 
-    /// The same services, for a call on the connection that holds `open`.
-    pub(crate) fn for_connection(&self, open: &Arc<()>) -> Self {
-        Self { connection: Arc::downgrade(open), ..self.clone() }
+    /// The same services, for the calls on the connection that holds `open`.
+    pub(crate) fn for_connection(&self, open: &Arc<()>) -> Arc<Self> {
+        Arc::new(Self {
+            host: Arc::clone(&self.host),
+            // Each call clones it under its lock, which other connections thus do not share.
+            stop: self.stop.child_token(),
+            health: self.health.clone(),
+            connection: Arc::downgrade(open),
+        })
     }
 
-    /// Whether the method at `path` is [light](crate::grpc::Rpc::light).
-    pub(crate) fn is_light(&self, path: &str) -> bool {
-        self.host.blocks.methods.by_path.get(path).is_some_and(|rpc| rpc.is_light)
+    /// The method of the API at `path`.
+    pub(crate) fn method(&self, path: &str) -> Option<Method> {
+        let (path, rpc) = self.host.blocks.methods.by_path.get_key_value(path)?;
+        Some((path, rpc))
     }
 
-    /// Serves one call. Errors become a response with a status.
-    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
-        let rest = Rest::default();
-        let answer = self.route(request.map(|body| rest.of(body))).await;
-        if answer.body().is_end_stream() {
-            rest.drain(&*self.host.world).await;
-        }
-        answer
+    /// Serves one call, of the `method` that its path names, if any. Errors become a response with a status.
+    ///
+    /// Boxed: every future around it would otherwise hold it twice, and copy it. Its rare branches are boxed to keep it small.
+    pub(crate) fn answer(
+        self: Arc<Self>,
+        method: Option<Method>,
+        request: Request<Incoming>,
+    ) -> Serving {
+        Box::pin(async move {
+            let rest = Rest::default();
+            let answer = match method {
+                Some(_) if !self.host.settings.admits(request.headers()) => {
+                    drop(rest.of(request.into_body()));
+                    unauthenticated()
+                }
+                Some(method) => {
+                    let serving = self.start(method, request.map(|body| rest.of(body)));
+                    self.complete(method, serving.await)
+                }
+                None => Box::pin(self.other(request.map(|body| rest.of(body)))).await,
+            };
+            if answer.body().is_end_stream() {
+                Box::pin(rest.drain(&*self.host.world)).await;
+            }
+            answer
+        })
     }
 
     /// The context of a call with these headers.
     fn call(&self, headers: &HeaderMap) -> Call {
         let host = Arc::clone(&self.host);
         let world = &*host.world;
-        let client_timeout = headers.get(&GRPC_TIMEOUT).and_then(parse_timeout);
-        let named_deadline = client_timeout.map(|timeout| Deadline::after(world, timeout));
-        let default_deadline = || Deadline::after(world, host.settings.request_timeout);
+        let client_timeout = headers.get_rare(&GRPC_TIMEOUT).and_then(parse_timeout);
+        let now = world.mono();
+        let named_deadline = client_timeout.map(|timeout| Deadline(now.plus(timeout)));
+        let default_deadline = || Deadline(now.plus(host.settings.request_timeout));
         let trace = Trace::from_headers(world, headers, host.settings.sampling_rate.get());
         Call {
             span_name: trace.context.sampled.then(Arc::default),
+            started: Started::of_span(world, &trace, now),
             trace: Arc::new(trace),
             deadline: named_deadline.unwrap_or_else(default_deadline),
             named_deadline,
-            started: Started::now(world),
             stop: self.stop.clone(),
             connection: Weak::clone(&self.connection),
             is_of_operator: host
@@ -103,53 +129,65 @@ impl GrpcRouter {
         }
     }
 
-    async fn route(&self, request: Request<Arriving>) -> Response<Body> {
+    /// Serves a call that is not for a method of the API.
+    async fn other(&self, request: Request<Arriving>) -> Response<Body> {
         let path = request.uri().path();
         let (service, _method) =
             path.strip_prefix('/').and_then(|path| path.split_once('/')).unwrap_or_default();
         let is_probe = service == HEALTH_SERVICE;
         if !is_probe && !self.host.settings.admits(request.headers()) {
-            return Status::unauthenticated("invalid api token").into_http();
+            return unauthenticated();
         }
         if let Some(reflect) = reflection(service) {
             return reflect(request).await;
         }
 
         match service {
-            _ if self.host.blocks.methods.services.contains(service) => self.api(request).await,
+            _ if self.host.blocks.methods.services.contains(service) => {
+                let operation = path.rsplit('/').next().unwrap_or_default();
+                self.refuse(unsupported::fault(operation, &self.host.components.load()))
+            }
             HEALTH_SERVICE => served(self.health.clone().call(request).await),
             // Any other service is proxied to the app that the call names.
             _ => Box::pin(calls::proxy(self.call(request.headers()), request)).await,
         }
     }
 
-    async fn api(&self, request: Request<Arriving>) -> Response<Body> {
-        let path = request.uri().path();
-        let Some((path, rpc)) = self.host.blocks.methods.by_path.get_key_value(path) else {
-            let operation = path.rsplit('/').next().unwrap_or_default();
-            return self.refuse(unsupported::fault(operation, &self.host.components.load()));
-        };
+    /// Hands a call to its method.
+    fn start(&self, (path, rpc): Method, request: Request<Arriving>) -> Serving {
         let mut call = self.call(request.headers());
         call.method = Some((path, rpc));
 
         // gRPC has no methods that are known to be safe, so reads are told by their names.
-        if let Some(AdminAudit(record)) = AdminAudit::of(&self.host, request.headers())
-            && !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
-        {
-            record(&self.host, rpc.name, format!("gRPC {path}")).await;
+        let audit = AdminAudit::of(&self.host, request.headers()).filter(|_| {
+            !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
+        });
+        // The idempotency key of a call of another app is checked where that app runs.
+        let has_key = rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers());
+        if audit.is_none() && !has_key {
+            return (rpc.serve)(call, request);
         }
 
-        // The idempotency key of a call of another app is checked where that app runs.
-        let answer = if rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers()) {
+        let host = Arc::clone(&self.host);
+        Box::pin(async move {
+            if let Some(AdminAudit(record)) = audit {
+                record(&host, rpc.name, format!("gRPC {path}")).await;
+            }
+            if !has_key {
+                return (rpc.serve)(call, request).await;
+            }
             let serve = |request| (rpc.serve)(call, request);
-            let answer = Box::pin(idempotency::detached(&self.host, request, serve)).await;
+            let answer = idempotency::detached(&host, request, serve).await;
             answer.unwrap_or_else(|fault| fault.into_status().into_http())
-        } else {
-            (rpc.serve)(call, request).await
-        };
+        })
+    }
 
+    /// Gives the error of a method its final form.
+    fn complete(&self, (_, rpc): Method, answer: Response<Body>) -> Response<Body> {
+        static STATUS: HeaderName = Status::GRPC_STATUS;
+        let Some(status) = answer.headers().get_rare(&STATUS) else { return answer };
         // Replace the codec's `OUT_OF_RANGE` for an oversized message with an error that has a code.
-        if answer.headers().get("grpc-status").is_some_and(|status| status == OUT_OF_RANGE) {
+        if status == OUT_OF_RANGE {
             let limit = self.host.settings.max_body_bytes.saturating_mul(rpc.bodies);
             return self.refuse(too_large(answer.headers(), limit));
         }
@@ -160,6 +198,10 @@ impl GrpcRouter {
         self.host.metrics.failed("grpc", fault.code());
         fault.into_status().into_http()
     }
+}
+
+fn unauthenticated() -> Response<Body> {
+    Status::unauthenticated("invalid api token").into_http()
 }
 
 /// The error for a message above `limit`, which the codec has refused with these headers.

@@ -16,16 +16,13 @@ use crate::{
     http::{Exchange, Surface, admin, log, route::Matched},
     idempotency::{detached, has_key},
     middleware::Pipeline,
+    rare_headers::RareHeaders,
     reply::{ErrorCode, Reply, Whole, reply},
     request::{Query, clean, shown_path},
     telemetry::{
         metrics::Served,
         trace::{Started, Trace},
     },
-};
-use futures_util::{
-    TryFutureExt,
-    future::{Either, ready},
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header,
@@ -51,77 +48,104 @@ pub fn handle(
 }
 
 /// Takes a request through the pipeline.
-async fn serve(
+///
+/// Not an `async fn`, whose future would keep room for the request beside its parts.
+fn serve(
     client: Option<IpAddr>,
     host: Arc<Host>,
     surface: Surface,
     request: http::Request<Body>,
-) -> Response<Body> {
-    let started = Started::now(&*host.world);
+) -> impl Future<Output = Reply> + Send {
     let (mut parts, body) = request.into_parts();
-    if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
-        return answer;
-    }
-
-    let components = host.components.load();
-    let pipeline_result = match components.http_pipeline.as_ref() {
-        None => Ok(()),
-        Some(pipeline) => {
-            Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts)).await
+    async move {
+        let world = &*host.world;
+        let arrived = world.mono();
+        if let Some(answer) = preflight(&host.settings.allowed_origins, &parts) {
+            return answer;
         }
-    };
 
-    let request_bytes = body.size_hint().exact();
-    let trace =
-        Trace::from_headers(&*host.world, &parts.headers, host.settings.sampling_rate.get());
-    let uri = std::mem::take(&mut parts.uri);
-    let client_timeout = header_timeout(&parts.headers);
-    let cleaned = clean(uri.path());
-    let matched = route_for(&host, components, surface, &parts.method, &cleaned);
-    let exchange = Exchange {
-        host: &host,
-        parts: &parts,
-        path: uri.path(),
-        matched,
-        query: Query(uri.query().unwrap_or_default()),
-        trace: &trace,
-        deadline: Deadline::after(
-            &*host.world,
-            client_timeout.unwrap_or(host.settings.request_timeout),
-        ),
-        named_deadline: client_timeout.map(|timeout| Deadline::after(&*host.world, timeout)),
-        held: Reservation::empty(&host.settings.body_memory),
-        content: OnceLock::new(),
-        span_name: OnceLock::new(),
-    };
-
-    // The public port needs no token.
-    let needs_no_token = surface == Surface::Public || matched.is_probe();
-    let mut reply = if !has_one_host(&parts) {
-        malformed("the request must have one Host header").into_reply()
-    } else if needs_no_token || host.settings.admits(&parts.headers) {
-        let answer = match ready(pipeline_result).and_then(|()| admin::admit(&exchange)).await {
-            Ok(()) => exchange.serve(body).await,
-            Err(fault) => Err(fault),
+        let components = host.components.load();
+        let (refusal, now) = match components.http_pipeline.as_ref() {
+            None => (None, arrived),
+            Some(pipeline) => {
+                let passing = Box::pin(run_pipeline(&host, pipeline, surface, client, &mut parts));
+                (passing.await.err().map(Box::new), world.mono())
+            }
         };
-        answer.unwrap_or_else(Fault::into_reply)
-    } else {
-        unauthorized()
-    };
 
+        let request_bytes = body.size_hint().exact();
+        let trace = Trace::from_headers(world, &parts.headers, host.settings.sampling_rate.get());
+        let started = Started::of_span(world, &trace, arrived);
+        let uri = std::mem::take(&mut parts.uri);
+        let named_deadline =
+            header_timeout(&parts.headers).map(|timeout| Deadline(now.plus(timeout)));
+        let cleaned = clean(uri.path());
+        let exchange = Exchange {
+            host: &host,
+            parts: &parts,
+            path: uri.path(),
+            matched: route_for(&host, components, surface, &parts.method, &cleaned),
+            query: Query(uri.query().unwrap_or_default()),
+            trace: &trace,
+            deadline: named_deadline
+                .unwrap_or_else(|| Deadline(now.plus(host.settings.request_timeout))),
+            named_deadline,
+            held: Reservation::empty(&host.settings.body_memory),
+            content: OnceLock::new(),
+            span_name: OnceLock::new(),
+        };
+
+        // The public port needs no token.
+        let needs_no_token = surface == Surface::Public || exchange.matched.is_probe();
+        let mut reply = if !has_one_host(&parts) {
+            malformed("the request must have one Host header").into_reply()
+        } else if !needs_no_token && !host.settings.admits(&parts.headers) {
+            unauthorized()
+        } else if let Some(fault) = refusal {
+            fault.into_reply()
+        } else if admin::is_guarded(&exchange) {
+            Box::pin(serve_guarded(&exchange, body)).await.unwrap_or_else(Fault::into_reply)
+        } else {
+            exchange.serve(body).await.unwrap_or_else(Fault::into_reply)
+        };
+        complete(&exchange, &mut reply);
+        record(&exchange, &mut reply, started, request_bytes, &cleaned);
+        reply
+    }
+}
+
+/// Serves a route that may need an operator's token.
+async fn serve_guarded<'a>(exchange: &'a Exchange<'a>, body: Body) -> Result<Reply, Fault> {
+    admin::admit(exchange).await?;
+    exchange.serve(body).await
+}
+
+/// What is done to every response, also to a refusal.
+fn complete(exchange: &Exchange<'_>, reply: &mut Reply) {
+    let Exchange { host, parts, trace, .. } = exchange;
     if let Some(whole) = reply.extensions_mut().remove::<Whole>() {
         match held(&host.settings.body_memory, whole) {
             Ok(content) => *reply.body_mut() = body::full(content),
-            Err(fault) => reply = fault.into_reply(),
+            Err(fault) => *reply = fault.into_reply(),
         }
     }
 
     if parts.method == Method::HEAD {
         *reply.body_mut() = body::empty();
     }
-    allow_origin(&host.settings.allowed_origins, &parts, reply.headers_mut());
+    allow_origin(&host.settings.allowed_origins, parts, reply.headers_mut());
     trace.answer(reply.headers_mut());
+}
 
+/// Records the metrics, the span and the log event of a request with the `cleaned` path.
+fn record(
+    exchange: &Exchange<'_>,
+    reply: &mut Reply,
+    started: Started,
+    request_bytes: Option<u64>,
+    cleaned: &str,
+) {
+    let Exchange { host, parts, matched, .. } = exchange;
     let took = started.elapsed(&*host.world);
     let code = reply.extensions_mut().remove::<ErrorCode>().map(|ErrorCode(code)| code);
     let served = Served {
@@ -132,12 +156,11 @@ async fn serve(
         response_bytes: reply.body().size_hint().exact(),
         took,
     };
-    host.metrics.http_served(&served, &shown_path(&cleaned));
+    host.metrics.http_served(&served, &shown_path(cleaned));
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }
-    log::served(&exchange, started, took, &mut reply, code);
-    reply
+    log::served(exchange, started, took, reply, code);
 }
 
 /// The response to a request without the API token: plain text, as clients expect it.
@@ -205,8 +228,11 @@ fn permitted<'a>(lists: &ApiAccess, surface: Surface, matched: Option<Matched<'a
 /// Whether an HTTP/1.1 request has exactly one `Host`, as RFC 9112 section 3.2 demands: a proxy in front might have
 /// used another one.
 fn has_one_host(parts: &Parts) -> bool {
-    let count = parts.headers.get_all(header::HOST).iter().count();
-    parts.version != Version::HTTP_11 || count == 1
+    let headers = &parts.headers;
+    let has_no_repeats = headers.len() == headers.keys_len();
+    parts.version != Version::HTTP_11
+        || has_no_repeats && headers.has_rare(&header::HOST)
+        || headers.get_all(header::HOST).iter().count() == 1
 }
 
 /// The timeout that the client set in a header, in seconds. Capped at a day, so that arithmetic on it is safe.
@@ -215,18 +241,20 @@ fn header_timeout(headers: &HeaderMap) -> Option<Duration> {
         [HeaderName::from_static("request-timeout"), HeaderName::from_static("x-request-timeout")];
     NAMES
         .iter()
-        .find_map(|name| headers.get(name)?.to_str().ok()?.trim().parse::<f64>().ok())
+        .find_map(|name| headers.get_rare(name)?.to_str().ok()?.trim().parse::<f64>().ok())
         .filter(|seconds| seconds.is_finite() && *seconds > 0.0)
         .map(|seconds| Duration::from_secs_f64(seconds.min(86_400.0)))
 }
 
 /// Answers one request of the client at this address. The idempotency key of a call of another app is that app's business.
+///
+/// The future is boxed, since each of the wrappers and hyper would otherwise copy it.
 pub(crate) fn handle_from(
     client: Option<IpAddr>,
     host: Arc<Host>,
     surface: Surface,
     request: http::Request<Body>,
-) -> impl Future<Output = Reply> + Send {
+) -> BoxFuture<'static, Reply> {
     let is_for_runtime = || {
         let path = clean(request.uri().path());
         host.blocks
@@ -235,17 +263,16 @@ pub(crate) fn handle_from(
             .is_some_and(|matched| matched.api != "invoke")
     };
     if !has_key(&host, request.headers()) || !is_for_runtime() {
-        return Either::Left(serve(client, host, surface, request));
+        return Box::pin(serve(client, host, surface, request));
     }
 
-    let serving: BoxFuture<'static, Reply> = Box::pin(async move {
+    Box::pin(async move {
         let task_host = Arc::clone(&host);
         let serve_boxed = |request| -> BoxFuture<'static, Reply> {
             Box::pin(serve(client, task_host, surface, request))
         };
         detached(&host, request, serve_boxed).await.unwrap_or_else(Fault::into_reply)
-    });
-    Either::Right(serving)
+    })
 }
 
 #[cfg(test)]
@@ -262,6 +289,6 @@ mod tests {
 
     #[test]
     fn the_future_of_a_request_is_small() {
-        assert!(size(serve) <= 3_072, "{} bytes, copied for every request", size(serve));
+        assert!(size(serve) <= 1_280, "{} bytes, copied for every request", size(serve));
     }
 }

@@ -4,7 +4,7 @@
 //! event published and every call passed on, and ends as a [`FinishedSpan`] in a [`TelemetrySink`] that the node
 //! exports from. Nothing here waits or does I/O: a span that is not sampled costs three numbers.
 
-use crate::names;
+use crate::{names, rare_headers::RareHeaders};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{Mono, TraceContext, Wall, World};
 use std::{
@@ -16,10 +16,10 @@ use std::{
     time::Duration,
 };
 
-const TRACEPARENT: HeaderName = HeaderName::from_static(names::TRACEPARENT);
-const TRACESTATE: HeaderName = HeaderName::from_static(names::TRACESTATE);
-const BAGGAGE: HeaderName = HeaderName::from_static(names::BAGGAGE);
-const GRPC_TRACE_BIN: HeaderName = HeaderName::from_static(names::GRPC_TRACE_BIN);
+static TRACEPARENT: HeaderName = HeaderName::from_static(names::TRACEPARENT);
+static TRACESTATE: HeaderName = HeaderName::from_static(names::TRACESTATE);
+static BAGGAGE: HeaderName = HeaderName::from_static(names::BAGGAGE);
+static GRPC_TRACE_BIN: HeaderName = HeaderName::from_static(names::GRPC_TRACE_BIN);
 
 /// Receives spans as they end. Must not block: it is called on the request's own task.
 pub trait TelemetrySink: Send + Sync + 'static {
@@ -191,19 +191,19 @@ impl Trace {
     ) -> Self {
         let sampling = sampling.into();
         let parent = headers
-            .get(TRACEPARENT)
+            .get_rare(&TRACEPARENT)
             .and_then(|value| TraceContext::parse(value.to_str().ok()?))
-            .or_else(|| headers.get(GRPC_TRACE_BIN).and_then(from_binary_header));
+            .or_else(|| headers.get_rare(&GRPC_TRACE_BIN).and_then(from_binary_header));
         let Some(parent) = parent else {
             // State without a parent means nothing; baggage does not depend on one.
-            let baggage = joined(headers, BAGGAGE);
+            let baggage = joined(headers, &BAGGAGE);
             return Self { baggage, ..Self::root(world, sampling) };
         };
         Self {
             context: sampling.continued(parent.child(world)),
             parent: Some(parent.span_id),
-            state: joined(headers, TRACESTATE),
-            baggage: joined(headers, BAGGAGE),
+            state: joined(headers, &TRACESTATE),
+            baggage: joined(headers, &BAGGAGE),
         }
     }
 
@@ -238,20 +238,18 @@ impl Trace {
 
     /// Writes the headers with which the next hop continues this trace; `exports` as for [`Self::passed_on`].
     pub fn write(&self, headers: &mut HeaderMap, exports: bool) {
-        for (name, value) in self.headers(exports) {
-            headers.insert(name, value);
-        }
+        self.headers(exports).for_each(|(name, value)| drop(headers.insert(name, value)));
     }
 
     /// The headers that [`Self::write`] writes.
     pub fn headers(&self, exports: bool) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-        let parent = HeaderValue::try_from(self.passed_on(exports).to_string()).ok();
-        let headers = [
-            (TRACEPARENT, parent),
-            (TRACESTATE, self.state.clone()),
-            (BAGGAGE, self.baggage.clone()),
-        ];
-        headers.into_iter().filter_map(|(name, value)| Some((name, value?)))
+        let parent = HeaderValue::from_bytes(&self.passed_on(exports).traceparent()).ok();
+        let named = |name: &HeaderName, value: Option<HeaderValue>| {
+            value.map(|value| (name.clone(), value)).into_iter()
+        };
+        named(&TRACEPARENT, parent)
+            .chain(named(&TRACESTATE, self.state.clone()))
+            .chain(named(&BAGGAGE, self.baggage.clone()))
     }
 
     /// Adds the trace id to the response, if the caller traces or the request is sampled. A header that the app has set
@@ -259,10 +257,10 @@ impl Trace {
     pub fn answer(&self, headers: &mut HeaderMap) {
         let of_interest = self.parent.is_some() || self.context.sampled;
         if of_interest
-            && !headers.contains_key(TRACEPARENT)
-            && let Ok(value) = HeaderValue::try_from(self.context.to_string())
+            && !headers.has_rare(&TRACEPARENT)
+            && let Ok(value) = HeaderValue::from_bytes(&self.context.traceparent())
         {
-            headers.insert(TRACEPARENT, value);
+            headers.insert(&TRACEPARENT, value);
         }
     }
 
@@ -286,7 +284,10 @@ impl Trace {
 }
 
 /// The values of a repeated header, joined with commas.
-fn joined(headers: &HeaderMap, name: HeaderName) -> Option<HeaderValue> {
+fn joined(headers: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
+    if !headers.has_rare(name) {
+        return None;
+    }
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?;
     let rest: Vec<&[u8]> = lines.map(HeaderValue::as_bytes).collect();
@@ -311,6 +312,18 @@ impl Started {
         Self { wall: world.wall(), mono: world.mono() }
     }
 
+    /// The start of the span of `trace`, at `mono`. Only a sampled span needs the wall clock, which is slow to read, so for any
+    /// other [`Self::wall`] is 0.
+    #[must_use]
+    pub fn of_span(world: &dyn World, trace: &Trace, mono: Mono) -> Self {
+        let wall = if trace.context.sampled {
+            world.wall().minus(world.mono().since(mono))
+        } else {
+            Wall(0)
+        };
+        Self { wall, mono }
+    }
+
     /// The time since the start.
     #[must_use]
     pub fn elapsed(self, world: &dyn World) -> Duration {
@@ -327,7 +340,7 @@ impl Started {
 /// Adds the trace context of `headers` in binary form too, the only form that some gRPC clients know.
 pub fn add_binary(headers: &mut HeaderMap) {
     use base64::{Engine, engine::general_purpose};
-    let parent = headers.get(TRACEPARENT).and_then(|value| value.to_str().ok());
+    let parent = headers.get(&TRACEPARENT).and_then(|value| value.to_str().ok());
     let Some(TraceContext { trace_id, span_id, sampled }) = parent.and_then(TraceContext::parse)
     else {
         return;
@@ -337,7 +350,7 @@ pub fn add_binary(headers: &mut HeaderMap) {
     let bytes = [&[0, 0], &trace_id[..], &[1], &span_id[..], &[2, u8::from(sampled)]].concat();
     let encoded = general_purpose::STANDARD_NO_PAD.encode(bytes);
     if let Ok(value) = HeaderValue::try_from(encoded) {
-        headers.insert(GRPC_TRACE_BIN, value);
+        headers.insert(&GRPC_TRACE_BIN, value);
     }
 }
 

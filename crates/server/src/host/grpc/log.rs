@@ -1,17 +1,56 @@
-//! The entry of a gRPC call in the access log, and its span.
+//! The entry of a gRPC call in the access log, its metrics and its span.
 
-use super::Call;
+use super::{Call, Method};
 use crate::{
+    errors::Fault,
+    host::Host,
     host::access_log::{Timing, event, is_enabled, open_spans::OpenSpans, span},
     metrics::code_label,
-    trace::SpanStatus,
+    trace::{SpanStatus, Started, Trace},
 };
 use outrigger_kernel::whole_micros;
-use std::{borrow::Cow, time::Duration};
-use tonic::Code;
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+use tonic::{Code, Status};
+
+/// What is needed to record a call after its handler has taken the [`Call`].
+pub(super) struct Record {
+    pub(super) host: Arc<Host>,
+    trace: Arc<Trace>,
+    started: Started,
+    method: Option<Method>,
+    span_name: Option<Arc<OnceLock<String>>>,
+}
+
+impl Record {
+    pub(super) fn of(call: &Call) -> Self {
+        Self {
+            host: Arc::clone(&call.host),
+            trace: Arc::clone(&call.trace),
+            started: call.started,
+            method: call.method,
+            span_name: call.span_name.clone(),
+        }
+    }
+
+    /// Records the end of a call of our own service.
+    pub(super) fn served(&self, failure: Option<&Status>) {
+        let Some((path, rpc)) = self.method else { return };
+        let code = failure.map_or(Code::Ok, Status::code);
+        let took = self.started.elapsed(&*self.host.world);
+        self.host.metrics.grpc_served(path, code, took);
+        served(self, rpc.name, took, code, failure.map_or("", Status::message));
+        if let Some(fault) = failure.and_then(Fault::of) {
+            self.host.metrics.failed(rpc.api, fault.code());
+        }
+    }
+}
 
 /// Logs a gRPC call of our own service and records its span.
-pub(super) fn served(x: &Call, operation: &'static str, took: Duration, code: Code, message: &str) {
+fn served(x: &Record, operation: &'static str, took: Duration, code: Code, message: &str) {
     let host = &x.host;
     if is_enabled(host) {
         event!(
@@ -54,11 +93,13 @@ pub(crate) fn proxied(
             "gRPC call passed on"
         );
     }
-    rpc_span(x, Cow::Owned(path.to_owned()), took, status, open);
+    if x.trace.context.sampled {
+        rpc_span(&Record::of(x), Cow::Owned(path.to_owned()), took, status, open);
+    }
 }
 
 fn rpc_span(
-    x: &Call,
+    x: &Record,
     method: Cow<'static, str>,
     took: Duration,
     status: SpanStatus,

@@ -5,19 +5,18 @@
 
 pub(crate) mod body;
 pub(crate) mod log;
+mod single;
 
 pub use body::Arriving;
 
 use crate::{
-    body_memory::ResponseReservation,
     errors::Fault,
     host::Host,
     trace::{Started, Trace},
 };
-use bytes::Bytes;
-use http::{Request, Response};
-use http_body::Frame;
-use http_body_util::BodyExt;
+use foldhash::fast::RandomState;
+use http::{Request, Response, request::Parts};
+use log::Record;
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_resources::ApiProtocol;
 use prost::Message;
@@ -28,7 +27,7 @@ use std::{
 };
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status, Streaming, body::Body, codec::CompressionEncoding};
+use tonic::{Status, Streaming, body::Body, metadata::MetadataMap};
 use tonic_prost::ProstCodec;
 use tower_service::Service;
 
@@ -38,6 +37,9 @@ pub type Answer<A> = Result<tonic::Response<A>, Status>;
 pub type Serving = BoxFuture<'static, Response<Body>>;
 /// Serves a call of one method.
 pub type Serve = fn(Call, Request<Arriving>) -> Serving;
+
+/// The path of a method, and its row.
+pub(crate) type Method = (&'static str, &'static Rpc);
 
 /// A method of the API.
 #[derive(Debug)]
@@ -81,13 +83,13 @@ const API: &str = "dapr.proto.runtime.v1.Dapr";
 
 /// The methods of all blocks, by their paths.
 pub(crate) struct Methods {
-    pub(crate) by_path: HashMap<String, &'static Rpc>,
+    pub(crate) by_path: HashMap<String, &'static Rpc, RandomState>,
     pub(crate) services: BTreeSet<&'static str>,
 }
 
 impl Methods {
     pub(crate) fn new(rpcs: impl Iterator<Item = &'static Rpc>) -> Self {
-        let by_path: HashMap<_, _> =
+        let by_path: HashMap<_, _, _> =
             rpcs.map(|rpc| (format!("/{}/{}", rpc.service, rpc.name), rpc)).collect();
         let services = by_path.values().map(|rpc| rpc.service).collect();
         Self { by_path, services }
@@ -127,7 +129,7 @@ pub struct Call {
     pub connection: Weak<()>,
     /// Whether the call has the admin token, or the runtime has none.
     pub is_of_operator: bool,
-    pub(crate) method: Option<(&'static str, &'static Rpc)>,
+    pub(crate) method: Option<Method>,
     /// Where the handler of a sampled call may give its span another name than the method's.
     pub(crate) span_name: Option<Arc<OnceLock<String>>>,
 }
@@ -149,17 +151,27 @@ impl Call {
         A: Message + 'static,
         F: Future<Output = Answer<A>> + Send + 'static,
     {
-        let request = request.map(|body| body.counted_in(&self.host.settings.body_memory));
+        let (head, body) = request.into_parts();
+        let Parts { headers, extensions, .. } = head;
+        let body = body.counted_in(&self.host.settings.body_memory);
         Box::pin(async move {
-            let handler = Handler { handle, bytes: A::encoded_len, call: self };
-            let mut answer = handler.call.codec().unary(handler, request).await;
-            match answer.extensions_mut().remove::<ResponseReservation>() {
-                None => answer,
-                Some(sending) => answer.map(|body| {
-                    let part = move |frame: Frame<Bytes>| frame.map_data(|data| sending.part(data));
-                    Body::new(body.map_frame(part))
-                }),
-            }
+            let (message, headers) = match single::read(headers, body, self.bytes_max()).await {
+                Ok(read) => read,
+                Err(refusal) => return *refusal,
+            };
+
+            let record = Record::of(&self);
+            let answer = match self.admit() {
+                Ok(()) => {
+                    let metadata = MetadataMap::from_headers(headers);
+                    handle(self, tonic::Request::from_parts(metadata, extensions, message)).await
+                }
+                Err(refusal) => Err(refusal),
+            };
+            let memory = &record.host.settings.body_memory;
+            let response = answer.and_then(|answer| single::respond(answer, memory));
+            record.served(response.as_ref().err());
+            response.unwrap_or_else(Status::into_http)
         })
     }
 
@@ -176,7 +188,7 @@ impl Call {
         F: Future<Output = Answer<S>> + Send + 'static,
     {
         let serving = async move {
-            let handler = Handler { handle, bytes: |_| 0, call: self };
+            let handler = Handler { handle, call: self };
             handler.call.codec().server_streaming(handler, request).await
         };
         Box::pin(serving)
@@ -195,7 +207,7 @@ impl Call {
         F: Future<Output = Answer<S>> + Send + 'static,
     {
         Box::pin(async move {
-            let handler = Handler { handle, bytes: |_| 0, call: self };
+            let handler = Handler { handle, call: self };
             handler.call.codec().streaming(handler, request).await
         })
     }
@@ -205,61 +217,34 @@ impl Call {
         A: Message + 'static,
         Q: Message + Default + 'static,
     {
-        let bodies = self.method.map_or(1, |(_, rpc)| rpc.bodies);
-        tonic::server::Grpc::new(ProstCodec::default())
-            .max_decoding_message_size(self.host.settings.max_body_bytes.saturating_mul(bodies))
-            .max_encoding_message_size(usize::MAX)
-            .accept_compressed(CompressionEncoding::Gzip)
+        single::codec(self.bytes_max())
     }
 
-    /// Checks the API allow and deny lists, runs the handler, and records metrics and logs. `bytes` gives the
-    /// response's size in memory.
-    async fn answer<A>(
-        self,
-        handling: impl Future<Output = Answer<A>>,
-        bytes: fn(&A) -> usize,
-    ) -> Answer<A> {
-        let host = &self.host;
-        let method = self.method;
-        let Some((path, rpc)) = method else { return handling.await };
-        let version = version_of(rpc.name);
-        let is_permitted =
-            host.configuration.load().api.permits(rpc.api, version, ApiProtocol::Grpc);
-        let answer = if !is_permitted {
-            // A method that the lists deny looks unimplemented.
-            Err(Status::unimplemented(format!("{} is not served here", rpc.name)))
-        } else if let Err(fault) = crate::hold::admit(host, rpc.api, version, rpc.name) {
-            Err(fault.into_status())
-        } else {
-            handling.await.and_then(|mut answer| {
-                let size = bytes(answer.get_ref());
-                if let Some(sending) = ResponseReservation::new(&host.settings.body_memory, size)? {
-                    answer.extensions_mut().insert(sending);
-                }
-                Ok(answer)
-            })
-        };
+    /// The size limit of a message of the client.
+    fn bytes_max(&self) -> usize {
+        let bodies = self.method.map_or(1, |(_, rpc)| rpc.bodies);
+        self.host.settings.max_body_bytes.saturating_mul(bodies)
+    }
 
-        let code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
-        let message = answer.as_ref().err().map_or("", Status::message);
-        let took = self.started.elapsed(&*host.world);
-        host.metrics.grpc_served(path, code, took);
-        log::served(&self, rpc.name, took, code, message);
-        if let Some(fault) = answer.as_ref().err().and_then(Fault::of) {
-            host.metrics.failed(rpc.api, fault.code());
+    /// Checks the API allow and deny lists, and whether the store is on hold.
+    fn admit(&self) -> Result<(), Status> {
+        let Some((_, rpc)) = self.method else { return Ok(()) };
+        let version = version_of(rpc.name);
+        if !self.host.configuration.load().api.permits(rpc.api, version, ApiProtocol::Grpc) {
+            // A method that the lists deny looks unimplemented.
+            return Err(Status::unimplemented(format!("{} is not served here", rpc.name)));
         }
-        answer
+        crate::hold::admit(&self.host, rpc.api, version, rpc.name).map_err(Fault::into_status)
     }
 }
 
-/// Adapts a handler to the `Service` that tonic's codec expects.
-struct Handler<Q, A, F> {
+/// Adapts the handler of a stream to the `Service` that tonic's codec expects.
+struct Handler<Q, F> {
     call: Call,
     handle: fn(Call, tonic::Request<Q>) -> F,
-    bytes: fn(&A) -> usize,
 }
 
-impl<Q, A: 'static, F> Service<tonic::Request<Q>> for Handler<Q, A, F>
+impl<Q, A: 'static, F> Service<tonic::Request<Q>> for Handler<Q, F>
 where
     F: Future<Output = Answer<A>> + Send + 'static,
 {
@@ -272,7 +257,13 @@ where
     }
 
     fn call(&mut self, request: tonic::Request<Q>) -> Self::Future {
-        let handling = Box::pin((self.handle)(self.call.clone(), request));
-        Box::pin(self.call.clone().answer(handling, self.bytes))
+        let record = Record::of(&self.call);
+        let handling =
+            self.call.admit().map(|()| Box::pin((self.handle)(self.call.clone(), request)));
+        Box::pin(async move {
+            let answer = async { handling?.await }.await;
+            record.served(answer.as_ref().err());
+            answer
+        })
     }
 }

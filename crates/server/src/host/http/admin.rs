@@ -35,12 +35,17 @@ impl AdminAudit {
     }
 }
 
+/// Whether [`admit`] may refuse or record the request.
+pub(crate) fn is_guarded(x: &Exchange<'_>) -> bool {
+    matches!(x.matched.route.access, Access::Admin | Access::Owner)
+}
+
 /// Refuses a request that needs an operator's token and has none. Records one that changes something with the admin token.
 pub(crate) async fn admit(x: &Exchange<'_>) -> Result<(), Fault> {
     if let Err(fault) = authorize(x) {
         return Box::pin(admit_other_token(x, fault)).await;
     }
-    if matches!(x.matched.route.access, Access::Admin | Access::Owner)
+    if is_guarded(x)
         && !x.parts.method.is_safe()
         && let Some(AdminAudit(record)) = AdminAudit::of(x.host, &x.parts.headers)
     {

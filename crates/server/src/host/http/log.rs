@@ -22,12 +22,13 @@ pub(crate) fn served(
     let open = reply.extensions_mut().remove::<Arc<OpenSpans>>();
     let open = open.as_deref();
     let host = x.host;
-    let matched = x.matched;
+    let matched = &x.matched;
     let method = &x.parts.method;
-    let logging = &host.configuration.load().api_logging;
-    let muted = matched.is_probe() && logging.omit_health_checks.unwrap_or_default();
-    if !muted && is_enabled(host) {
-        let by_route = logging.obfuscate_urls.unwrap_or_default();
+    let is_muted = || {
+        matched.is_probe() && host.configuration.load().api_logging.omit_health_checks == Some(true)
+    };
+    if is_enabled(host) && !is_muted() {
+        let by_route = host.configuration.load().api_logging.obfuscate_urls.unwrap_or_default();
         let path = shown_path(x.path);
         event!(
             host,
@@ -43,7 +44,7 @@ pub(crate) fn served(
         );
     }
 
-    if matched.is_probe() {
+    if matched.is_probe() || !x.trace.context.sampled {
         return;
     }
 

@@ -36,7 +36,7 @@ use http::{Method, request::Parts};
 use outrigger_calls::{Body, body};
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::{BoxFuture, Deadline};
-use route::{Matched, Role, Route};
+use route::{Matched, Role, Route, split_segment};
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -83,9 +83,10 @@ impl<'a> Exchange<'a> {
     /// The first placeholder, and the key after it: the rest of the raw path, without a trailing slash.
     pub fn name_and_key(&self) -> Result<[Cow<'a, str>; 2], Fault> {
         let [name, cleaned]: [&str; 2] = self.matched.values();
-        let mut parts = self.path.trim_start_matches('/').splitn(4, '/').skip(2);
-        let key = match (parts.next(), parts.next()) {
-            (Some(first), Some(rest)) if first == name => rest.strip_suffix('/').unwrap_or(rest),
+        let after_api = split_segment(self.path.trim_start_matches('/'))
+            .and_then(|(_version, rest)| split_segment(rest));
+        let key = match after_api.and_then(|(_api, rest)| split_segment(rest)) {
+            Some((first, rest)) if first == name => rest.strip_suffix('/').unwrap_or(rest),
             _ => cleaned,
         };
         Ok([decode(name)?, decode(key)?])
@@ -134,14 +135,14 @@ impl<'a> Exchange<'a> {
     }
 
     /// Reads the whole body, within the size limit and the deadline.
-    pub(crate) async fn read(&self, body: Body) -> Result<Bytes, Fault> {
-        self.read_at_most(body, usize::MAX).await
+    pub(crate) fn read(&self, body: Body) -> impl Future<Output = Result<Bytes, Fault>> {
+        self.read_at_most(body, usize::MAX)
     }
 
     /// The same with a `limit` in bytes, if that is lower than the usual one.
-    async fn read_at_most(&self, body: Body, limit: usize) -> Result<Bytes, Fault> {
+    fn read_at_most(&self, body: Body, limit: usize) -> impl Future<Output = Result<Bytes, Fault>> {
         let limit = self.host.settings.max_body_bytes.min(limit);
-        read(&*self.host.world, body, limit, self.deadline, &self.held).await
+        read(&*self.host.world, body, limit, self.deadline, &self.held)
     }
 }
 

@@ -3,12 +3,13 @@
 
 use super::{Exchange, document::Document};
 use crate::{errors::Fault, reply::Reply};
+use foldhash::fast::RandomState;
 use http::Method;
 use outrigger_calls::Body;
 use outrigger_kernel::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Answers a request.
 pub type Handler = for<'a> fn(&'a Exchange<'a>, Body) -> BoxFuture<'a, Result<Reply, Fault>>;
@@ -117,22 +118,57 @@ pub(crate) fn short_version(version: &str) -> &'static str {
     }
 }
 
+/// The most placeholders in the path of a route.
+pub(crate) const PLACEHOLDERS_MAX: usize = 5;
+
 /// The routes of all blocks as they are searched: by the first segment of their paths, once for each version.
-pub struct Table(BTreeMap<&'static str, Vec<Row>>);
+pub struct Table(HashMap<&'static str, Vec<Row>, RandomState>);
 
 struct Row {
     route: &'static Route,
     version: &'static str,
     api: &'static str,
     template: String,
+    /// The segments of the route's path after the first, parsed once.
+    segments: Vec<Segment>,
 }
 
 impl Row {
     fn new(route: &'static Route, version: &'static str) -> Self {
         let first = route.versions.first().unwrap_or(&version);
         let template = format!("/{first}/{}", route.path.replace(['?', '*', '+'], ""));
-        Self { route, version, api: route.api.unwrap_or(cut(route.path).0), template }
+        let (name, rest) = cut(route.path);
+        Self { route, version, api: route.api.unwrap_or(name), template, segments: segments(rest) }
     }
+}
+
+/// A segment of the path of a route.
+enum Segment {
+    Word(&'static str),
+    /// `{a}`
+    One,
+    /// `{a?}`
+    Optional,
+    /// `{a+}`, with the word that follows it, if any.
+    UpTo(&'static str),
+    /// `{a*}`
+    Rest,
+}
+
+fn segments(mut template: &'static str) -> Vec<Segment> {
+    let mut segments = Vec::new();
+    while !template.is_empty() {
+        let (segment, after) = cut(template);
+        segments.push(match segment.as_bytes() {
+            [b'{', .., b'?', b'}'] => Segment::Optional,
+            [b'{', .., b'*', b'}'] => Segment::Rest,
+            [b'{', .., b'+', b'}'] => Segment::UpTo(cut(after).0),
+            [b'{', ..] => Segment::One,
+            _ => Segment::Word(segment),
+        });
+        template = after;
+    }
+    segments
 }
 
 /// The route that a request matched.
@@ -146,8 +182,8 @@ pub struct Matched<'a> {
     pub template: &'static str,
     /// As allow and deny lists spell it: `v1`, `v1alpha1`.
     pub version: &'static str,
-    /// The cleaned path after the version.
-    rest: &'a str,
+    /// The values of the placeholders.
+    values: [&'a str; PLACEHOLDERS_MAX],
 }
 
 impl<'a> Matched<'a> {
@@ -155,13 +191,13 @@ impl<'a> Matched<'a> {
     #[must_use]
     pub fn values<P: Default + AsMut<[&'a str]>>(&self) -> P {
         let mut values = P::default();
-        placeholders(self.route.path, self.rest, values.as_mut());
+        values.as_mut().iter_mut().zip(&self.values).for_each(|(value, found)| *value = found);
         values
     }
 
     /// A match for a route that has no path.
     pub(crate) fn without_path(route: &'static Route) -> Self {
-        Self { route, api: "invoke", template: "other", version: "v1", rest: "" }
+        Self { route, api: "invoke", template: "other", version: "v1", values: Default::default() }
     }
 
     /// Whether it is a health probe, which needs no token and can be left out of logs.
@@ -177,7 +213,7 @@ impl<'a> Matched<'a> {
 
 impl Table {
     pub(crate) fn new(routes: impl Iterator<Item = &'static Route>) -> Self {
-        let mut rows: BTreeMap<_, Vec<Row>> = BTreeMap::new();
+        let mut rows: HashMap<_, Vec<Row>, _> = HashMap::default();
         for route in routes {
             let versions = route.versions.iter().map(|version| Row::new(route, version));
             rows.entry(cut(route.path).0).or_default().extend(versions);
@@ -187,56 +223,64 @@ impl Table {
 
     /// Every route, once for each of its versions, with that version and the name of its API.
     pub fn all(&self) -> impl Iterator<Item = (&'static Route, &'static str, &'static str)> {
-        self.0.values().flatten().map(|row| (row.route, row.version, row.api))
+        let sorted: BTreeMap<_, _> = self.0.iter().collect();
+        sorted.into_values().flatten().map(|row| (row.route, row.version, row.api))
     }
 
     /// The route of a cleaned path.
     pub fn find<'a>(&'static self, method: &Method, path: &'a str) -> Option<Matched<'a>> {
-        let (version, rest) = path.strip_prefix('/')?.split_once('/')?;
-        self.0.get(cut(rest).0)?.iter().find_map(|row| {
+        let (version, rest) = split_segment(path.strip_prefix('/')?)?;
+        let (name, rest) = cut(rest);
+        self.0.get(name)?.iter().find_map(|row| {
             let Row { route, api, template, .. } = row;
             let is_served = route.methods.is_empty() || route.methods.contains(method);
             if !is_served || row.version != version {
                 return None;
             }
-            placeholders(route.path, rest, &mut [])?;
+            let values = placeholders(&row.segments, rest)?;
             let version = short_version(version);
-            Some(Matched { route, api, template, version, rest })
+            Some(Matched { route, api, template, version, values })
         })
     }
 }
 
-/// Matches `path` against `template`, and fills `values` with those of its placeholders. A cleaned path has no empty
-/// segments.
-fn placeholders<'a>(mut template: &str, mut path: &'a str, values: &mut [&'a str]) -> Option<()> {
-    let mut values = values.iter_mut();
-    while !template.is_empty() {
-        let (segment, after) = cut(template);
-        let (first, rest) = cut(path);
-        let (name, rest) = match segment.as_bytes() {
-            [b'{', .., b'?', b'}'] => (first, rest),
-            [b'{', .., b'*', b'}'] => (path, ""),
-            [b'{', .., b'+', b'}'] => up_to(path, cut(after).0)?,
-            [b'{', ..] if !first.is_empty() => (first, rest),
-            _ if segment == first => {
-                (template, path) = (after, rest);
+/// The values of the placeholders, if `path` matches `segments`. A cleaned path has no empty segments.
+fn placeholders<'a>(
+    segments: &[Segment],
+    mut path: &'a str,
+) -> Option<[&'a str; PLACEHOLDERS_MAX]> {
+    let mut values = [""; PLACEHOLDERS_MAX];
+    let mut unfilled = values.iter_mut();
+    for segment in segments {
+        let (found, rest) = match segment {
+            Segment::Word(word) => {
+                let rest = path.strip_prefix(word)?;
+                path = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
                 continue;
             }
-            _ => return None,
+            Segment::One => Some(cut(path)).filter(|(first, _)| !first.is_empty())?,
+            Segment::Optional => cut(path),
+            Segment::UpTo(word) => up_to(path, word)?,
+            Segment::Rest => (path, ""),
         };
-        if let Some(value) = values.next() {
-            *value = name;
+        if let Some(value) = unfilled.next() {
+            *value = found;
         }
-        (template, path) = (after, rest);
+        path = rest;
     }
-    if path.is_empty() { Some(()) } else { None }
+    path.is_empty().then_some(values)
 }
 
 /// Splits off the first segment.
 fn cut(path: &str) -> (&str, &str) {
+    split_segment(path).unwrap_or((path, ""))
+}
+
+/// What is before and after the first slash.
+pub(super) fn split_segment(path: &str) -> Option<(&str, &str)> {
     // For a few bytes, a loop is much faster than `split_once`.
-    let end = path.bytes().position(|byte| byte == b'/');
-    end.map_or((path, ""), |end| (&path[..end], &path[end + 1..]))
+    let end = path.bytes().position(|byte| byte == b'/')?;
+    Some((&path[..end], &path[end + 1..]))
 }
 
 /// Splits off at least one segment, up to the first that equals `word`; all of them if `word` is empty.

@@ -4,7 +4,7 @@
 
 pub use super::call::Operation;
 
-use super::{Exchange, answer::Answer, json::parse, query::Parameters};
+use super::{Exchange, answer::Answer, json::parse, query::Parameters, route::PLACEHOLDERS_MAX};
 use crate::{errors::Fault, reply::Reply, request::decode};
 use bytes::Bytes;
 use outrigger_calls::Body;
@@ -96,6 +96,7 @@ pub const fn placeholders(path: &str) -> usize {
         count += (*first == b'{') as usize;
         rest = after;
     }
+    assert!(count <= PLACEHOLDERS_MAX, "a route has more placeholders than a match can hold");
     count
 }
 

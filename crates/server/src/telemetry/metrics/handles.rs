@@ -10,13 +10,13 @@ use super::{
 };
 use arc_swap::ArcSwap;
 use foldhash::fast::RandomState;
-use std::{collections::HashMap, fmt, hash::Hash, sync::Arc};
+use std::{collections::HashMap, fmt, hash::Hash, sync::Arc, time::Duration};
 
 /// The maximum number of entries in a table. Further metrics are looked up in their family each time.
 const ENTRIES_MAX: usize = 1_000;
 
 /// A copy-on-write map from keys to metric handles.
-pub(crate) struct Handles<K, V>(ArcSwap<HashMap<K, Arc<V>, RandomState>>);
+pub struct Handles<K, V>(ArcSwap<HashMap<K, Arc<V>, RandomState>>);
 
 impl<K, V> Default for Handles<K, V> {
     fn default() -> Self {
@@ -26,7 +26,7 @@ impl<K, V> Default for Handles<K, V> {
 
 impl<K: Clone + Eq + Hash, V> Handles<K, V> {
     /// Calls `act` with the value of `key`, which `make` creates if it is missing.
-    pub(crate) fn with(&self, key: K, make: impl FnOnce() -> V, act: impl FnOnce(&V)) {
+    pub fn with(&self, key: K, make: impl FnOnce() -> V, act: impl FnOnce(&V)) {
         let table = self.0.load();
         if let Some(value) = table.get(&key) {
             return act(value);
@@ -71,6 +71,14 @@ pub(crate) struct HttpHandles {
     pub(crate) response_bytes: AtomicHistogram,
 }
 
+/// The metrics that record an HTTP call of the app.
+#[derive(Debug)]
+pub(crate) struct AppCallHandles {
+    pub(crate) timed: TimedHandles,
+    pub(crate) sent_bytes: AtomicHistogram,
+    pub(crate) received_bytes: AtomicHistogram,
+}
+
 /// The metrics that record an operation on a component.
 #[derive(Debug)]
 pub(crate) struct OperationHandles {
@@ -97,11 +105,22 @@ pub(crate) struct TimedHandles {
     pub(crate) latency: AtomicHistogram,
 }
 
+impl TimedHandles {
+    pub(crate) fn record(&self, took: Duration) {
+        self.count.add(1);
+        self.latency.observe(took);
+    }
+}
+
 /// The tables of one app.
 #[derive(Debug, Default)]
 pub(crate) struct HandleTables {
     /// By method, path and status.
     pub(crate) http: Handles<(StaticStrId, StaticStrId, u16), HttpHandles>,
+    /// By method, path and status.
+    pub(crate) app_calls: Handles<(StaticStrId, StaticStrId, u16), AppCallHandles>,
+    /// By the path of the method, and the status.
+    pub(crate) grpc: Handles<(StaticStrId, tonic::Code), TimedHandles>,
     /// By target, method, status and the number of apps started so far, since the target may be the next.
     pub(crate) calls: Handles<(String, StaticStrId, u16, u32), CallHandles>,
     /// By component, operation and success.

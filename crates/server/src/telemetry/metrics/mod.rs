@@ -24,6 +24,7 @@ pub use families::{
     Counters, Declared, FamilySet, Gauges, Histograms, MetricFamily, OPERATION, Registrar,
     of_component, plain,
 };
+pub use handles::Handles;
 pub use kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds};
 pub use labels::{AppLabels, LabelNames, LabelValue};
 pub use paths::BadPathPattern;
@@ -370,11 +371,24 @@ impl AppMetrics {
     pub fn app_called(&self, served: &Served<'_>) {
         let families = &self.node.families;
         let app = &self.app;
-        let response =
-            [verb(served.method).into(), served.path.into(), served.status.as_u16().into()];
-        self.timed(&families.client_completed, &families.client_latency, response, served.took);
-        families.client_sent_bytes.of(app, []).observe_bytes(served.request_bytes);
-        families.client_received_bytes.of(app, []).observe_bytes(served.response_bytes);
+        let method = verb(served.method);
+        let status = served.status.as_u16();
+        let labels = || [method.into(), served.path.into(), status.into()];
+        let make = || handles::AppCallHandles {
+            timed: handles::TimedHandles {
+                count: families.client_completed.of(app, labels()),
+                latency: families.client_latency.of(app, labels()),
+            },
+            sent_bytes: families.client_sent_bytes.of(app, []),
+            received_bytes: families.client_received_bytes.of(app, []),
+        };
+
+        let key = (static_str_id(method), static_str_id(served.path), status);
+        self.tables.app_calls.with(key, make, |metrics| {
+            metrics.timed.record(served.took);
+            metrics.sent_bytes.observe_bytes(served.request_bytes);
+            metrics.received_bytes.observe_bytes(served.response_bytes);
+        });
     }
 
     /// Counts an operation and records its latency.
@@ -389,10 +403,7 @@ impl AppMetrics {
             count: count.of(&self.app, labels.clone()),
             latency: latency.of(&self.app, labels.clone()),
         };
-        let record = |metrics: &handles::TimedHandles| {
-            metrics.count.add(1);
-            metrics.latency.observe(took);
-        };
+        let record = |metrics: &handles::TimedHandles| metrics.record(took);
         if N > handles::TIMED_LABELS_MAX {
             return record(&make());
         }
@@ -409,8 +420,12 @@ impl AppMetrics {
 
     pub(crate) fn grpc_served(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
-        let labels = [method.into(), status_label(code).into()];
-        self.timed(&families.grpc_completed, &families.grpc_latency, labels, took);
+        let labels = || [method.into(), status_label(code).into()];
+        let make = || handles::TimedHandles {
+            count: families.grpc_completed.of(&self.app, labels()),
+            latency: families.grpc_latency.of(&self.app, labels()),
+        };
+        self.tables.grpc.with((static_str_id(method), code), make, |metrics| metrics.record(took));
     }
 
     /// Records a gRPC call of the app.
