@@ -45,13 +45,17 @@ pub(crate) fn is_of_runtime(path: &CanonicalPath) -> bool {
 /// Whether the response may be server-sent events or a stream of gRPC-Web. `backendRequest` limits only the wait for its head, but an app
 /// would take a deadline for the end of the stream.
 fn may_ask_for_stream(headers: &HeaderMap) -> bool {
-    let names = |name, media: &str| {
-        headers
-            .get_all(name)
-            .iter()
-            .any(|value| value.to_str().is_ok_and(|text| text.contains(media)))
-    };
-    names(header::ACCEPT, "text/event-stream") || names(header::CONTENT_TYPE, "application/grpc")
+    // One pass over a few headers costs less than two look-ups.
+    headers.iter().any(|(name, value)| {
+        let media = if name == header::ACCEPT {
+            "text/event-stream"
+        } else if name == header::CONTENT_TYPE {
+            "application/grpc"
+        } else {
+            return false;
+        };
+        value.len() >= media.len() && value.to_str().is_ok_and(|text| text.contains(media))
+    })
 }
 
 /// A body that waits for its content, which a WebSocket has only after the upgrade.

@@ -131,6 +131,30 @@ pub(crate) fn admit(
             || begins_with_any(name, &OF_PROXIES) && (!is_proxy || name.as_str().contains('_'))
     });
 
+    // The forwarding headers of any other client have just been removed.
+    let (address, chain) = if is_proxy {
+        follow_chain(headers, client, is_trusted)
+    } else {
+        (client.address, client.address_text.clone())
+    };
+    headers.reserve(ADDED_HEADERS);
+    headers.insert(FOR, chain);
+    headers.entry(HOST).or_insert_with(|| authority.clone());
+
+    let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
+    Sender {
+        address,
+        is_proxied: is_proxy,
+        is_secure: is_secure(headers.entry(PROTO).or_insert(own)),
+    }
+}
+
+/// The address of the sender behind all trusted proxies, and the value of `X-Forwarded-For` for the backend.
+fn follow_chain(
+    headers: &HeaderMap,
+    client: &Client,
+    is_trusted: impl Fn(IpAddr) -> bool,
+) -> (IpAddr, HeaderValue) {
     let mut address = client.address;
     let mut chain = String::new();
     for value in headers.get_all(FOR) {
@@ -165,16 +189,7 @@ pub(crate) fn admit(
         HeaderValue::try_from(format!("{chain}{}", client.address))
             .unwrap_or(HeaderValue::from_static("unknown"))
     };
-    headers.reserve(ADDED_HEADERS);
-    headers.insert(FOR, chain);
-    headers.entry(HOST).or_insert_with(|| authority.clone());
-
-    let own = HeaderValue::from_static(if client.tls_name.is_some() { "https" } else { "http" });
-    Sender {
-        address,
-        is_proxied: is_proxy,
-        is_secure: is_secure(headers.entry(PROTO).or_insert(own)),
-    }
+    (address, chain)
 }
 
 /// Whether `X-Forwarded-Proto` says that the client has used TLS. Some proxies append their own scheme, or write that of a WebSocket.

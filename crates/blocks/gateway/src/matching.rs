@@ -77,7 +77,16 @@ fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
 
 /// The patterns that cover `host`, the most specific first.
 pub(crate) fn patterns(host: &str) -> impl Iterator<Item = &str> {
-    std::iter::once(host).chain(host.match_indices('.').map(|(at, _)| &host[at..])).chain([""])
+    let dots = host.bytes().enumerate().filter(|(_, byte)| *byte == b'.');
+    std::iter::once(host).chain(dots.map(|(at, _)| &host[at..])).chain([""])
+}
+
+/// Those [`patterns`] that may be among the `known` ones. Often no host is named at all, and then one look-up is enough.
+pub(crate) fn patterns_among<'a, 'k>(
+    host: &'a str,
+    mut known: impl Iterator<Item = &'k String>,
+) -> impl Iterator<Item = &'a str> {
+    patterns(if known.any(|pattern| !pattern.is_empty()) { host } else { "" })
 }
 
 /// A host name as one of [`patterns`].
@@ -196,9 +205,9 @@ impl Paths {
     }
 
     fn candidates<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<Entry>> {
-        let ends = std::iter::once(path.len()).chain(path.rmatch_indices('/').map(|(at, _)| at));
+        let ends = (0..path.len().min(self.longest_prefix) + 1).rev();
         let prefixes = ends
-            .filter(|end| *end <= self.longest_prefix)
+            .filter(|end| path.as_bytes().get(*end).is_none_or(|next| *next == b'/'))
             .filter_map(|end| self.prefixes.get(&path[..end]));
         self.exact
             .get(path)
@@ -253,7 +262,7 @@ impl Hosts {
         asked: &RequestView<'_>,
         looked_at: &mut Vec<HeaderName>,
     ) -> Option<&Arc<Entry>> {
-        patterns(asked.host)
+        patterns_among(asked.host, self.0.keys())
             .filter_map(|pattern| self.0.get(pattern))
             .flat_map(|paths| paths.candidates(asked.path))
             .find(|entry| {

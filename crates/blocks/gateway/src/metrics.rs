@@ -4,7 +4,7 @@ use http::{HeaderValue, StatusCode, request::Parts};
 use outrigger_kernel::whole_micros;
 use outrigger_server::{
     Host,
-    metrics::{LabelNames, LabelValue, of_component},
+    metrics::{AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
 use std::{net::IpAddr, sync::Arc};
@@ -37,6 +37,10 @@ pub(crate) fn mirrored(host: &Host, route: &str, result: &str) {
         .add(1);
 }
 
+/// The metrics of the requests of one rule, by status and code of refusal. Finding them in their families takes a shared lock.
+pub(crate) type RuleMetrics =
+    Handles<(StatusCode, Option<&'static str>), (AtomicCounter, AtomicHistogram)>;
+
 /// A request whose response begins.
 pub(crate) struct Served<'a> {
     pub(crate) started: Started,
@@ -44,8 +48,8 @@ pub(crate) struct Served<'a> {
     pub(crate) head: &'a Parts,
     pub(crate) client: IpAddr,
     pub(crate) request_id: Option<&'a HeaderValue>,
-    /// The name of its rule, if one has matched.
-    pub(crate) rule: Option<&'a Arc<str>>,
+    /// The name and the metrics of its rule, if one has matched.
+    pub(crate) rule: Option<(&'a Arc<str>, &'a RuleMetrics)>,
     pub(crate) status: StatusCode,
     /// The code of a refusal by the gateway.
     pub(crate) code: Option<&'static str>,
@@ -53,16 +57,23 @@ pub(crate) struct Served<'a> {
 
 pub(crate) fn served(host: &Host, served: Served<'_>) {
     let Served { started, trace, head, client, request_id, rule, status, code } = served;
-    let families: &Families = host.metrics.families();
-    let app = host.metrics.labels();
     let took = started.elapsed(&*host.world);
-    let route = rule.map_or("", |name| &**name);
-    let label = rule.map_or("".into(), LabelValue::from);
-    families
-        .requests
-        .of(app, [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()])
-        .add(1);
-    families.latency.of(app, [label]).observe(took);
+    let route = rule.map_or("", |(name, _)| &**name);
+    let find = || {
+        let families: &Families = host.metrics.families();
+        let app = host.metrics.labels();
+        let label = rule.map_or("".into(), |(name, _)| LabelValue::from(name));
+        let result = [label.clone(), status.as_u16().into(), code.unwrap_or_default().into()];
+        (families.requests.of(app, result), families.latency.of(app, [label]))
+    };
+    let record = |(requests, latency): &(AtomicCounter, AtomicHistogram)| {
+        requests.add(1);
+        latency.observe(took);
+    };
+    match rule {
+        Some((_, metrics)) => metrics.with((status, code), find, record),
+        None => record(&find()),
+    }
 
     let method = head.method.as_str();
     let path = head.uri.path();

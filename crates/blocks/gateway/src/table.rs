@@ -2,7 +2,7 @@
 
 use crate::{
     annotation::Resolved,
-    matching::{Entry, Hosts, Paths, pattern, patterns},
+    matching::{Entry, Hosts, Paths, pattern, patterns_among},
     policy::Policy,
     rule::{Composition, Named, Rule},
     services::Services,
@@ -332,7 +332,7 @@ impl Table {
     /// The listener for `host` at an address: the most specific one, whatever its routes.
     pub(crate) fn site(&self, address: &SocketAddr, host: &str) -> Option<&Arc<Site>> {
         let sites = self.ports.get(address)?;
-        patterns(host).find_map(|pattern| sites.get(pattern))
+        patterns_among(host, sites.keys()).find_map(|pattern| sites.get(pattern))
     }
 }
 

@@ -21,6 +21,9 @@ static TRACESTATE: HeaderName = HeaderName::from_static(names::TRACESTATE);
 static BAGGAGE: HeaderName = HeaderName::from_static(names::BAGGAGE);
 static GRPC_TRACE_BIN: HeaderName = HeaderName::from_static(names::GRPC_TRACE_BIN);
 
+/// The size of `grpc-trace-bin`, before it is encoded.
+const BINARY_BYTES: usize = 29;
+
 /// Receives spans as they end. Must not block: it is called on the request's own task.
 pub trait TelemetrySink: Send + Sync + 'static {
     /// Takes a finished, sampled span.
@@ -345,11 +348,16 @@ pub fn add_binary(headers: &mut HeaderMap) {
     else {
         return;
     };
-    let trace_id = trace_id.to_be_bytes();
-    let span_id = span_id.to_be_bytes();
-    let bytes = [&[0, 0], &trace_id[..], &[1], &span_id[..], &[2, u8::from(sampled)]].concat();
-    let encoded = general_purpose::STANDARD_NO_PAD.encode(bytes);
-    if let Ok(value) = HeaderValue::try_from(encoded) {
+    let mut bytes = [0; BINARY_BYTES];
+    bytes[2..18].copy_from_slice(&trace_id.to_be_bytes());
+    bytes[18] = 1;
+    bytes[19..27].copy_from_slice(&span_id.to_be_bytes());
+    bytes[27..].copy_from_slice(&[2, u8::from(sampled)]);
+
+    let mut text = [0; 2 * BINARY_BYTES];
+    if let Ok(length) = general_purpose::STANDARD_NO_PAD.encode_slice(bytes, &mut text)
+        && let Ok(value) = HeaderValue::from_bytes(&text[..length])
+    {
         headers.insert(&GRPC_TRACE_BIN, value);
     }
 }

@@ -11,7 +11,8 @@ pub(crate) use composition::Composition;
 pub(crate) use session::Visit;
 
 use crate::{
-    annotation::Resolved, claims::HeadLimit, headers::HeaderError, path::canonical, policy::Policy,
+    annotation::Resolved, claims::HeadLimit, headers::HeaderError, metrics::RuleMetrics,
+    path::canonical, policy::Policy,
 };
 use cors::Cors;
 use filters::HeaderChanges;
@@ -39,6 +40,7 @@ pub(crate) struct Rule {
     pub(crate) backends: Vec<Backend>,
     /// Empty for a rule from a file.
     pub(crate) resolved: Arc<Resolved>,
+    pub(crate) metrics: RuleMetrics,
 }
 
 /// What rules refer to by name.
@@ -172,6 +174,7 @@ impl Rule {
             backends: spec.backends.iter().map(backend).collect::<Result<_, RuleError>>()?,
             spec: spec.clone(),
             resolved: Arc::clone(resolved),
+            metrics: RuleMetrics::default(),
         })
     }
 

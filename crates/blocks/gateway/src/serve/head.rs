@@ -2,7 +2,7 @@
 
 use crate::refusal::Refusal;
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts, uri::Authority};
-use outrigger_server::Upgrading;
+use outrigger_server::{RareHeaders, Upgrading};
 use std::borrow::Cow;
 
 /// A host name and a port are shorter than this.
@@ -19,10 +19,10 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
     };
     let is_plain = |value: &HeaderValue| {
         value.len() < AUTHORITY_BYTES_LIMIT
-            && value
-                .as_bytes()
-                .iter()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(byte))
+            && value.as_bytes().iter().all(|byte| {
+                byte.is_ascii_alphanumeric()
+                    || matches!(byte, b'-' | b'.' | b'_' | b':' | b'[' | b']')
+            })
     };
 
     if let Some(value) = value
@@ -37,7 +37,14 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
 
 /// The host as routes name it: in lower case, and without a final dot.
 pub(super) fn host_name(authority: &Authority) -> Cow<'_, str> {
-    let host = authority.host().trim_end_matches('.');
+    let text = authority.as_str();
+    // Without a user or brackets, the host is what precedes the port. `Authority::host` takes several passes to find that.
+    let host = match text.bytes().position(|byte| matches!(byte, b':' | b'[' | b'@')) {
+        None => text,
+        Some(end) if text.as_bytes()[end] == b':' && !text[end..].contains('@') => &text[..end],
+        Some(_) => authority.host(),
+    };
+    let host = host.trim_end_matches('.');
     if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
         host.to_ascii_lowercase().into()
     } else {
@@ -47,16 +54,27 @@ pub(super) fn host_name(authority: &Authority) -> Cow<'_, str> {
 
 /// Whether it is native gRPC. gRPC-Web is plain HTTP to the gateway.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    let kind = headers.get_rare(&header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
     kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"))
 }
 
 /// The connection of a request that asks for a WebSocket. Other upgrades are ignored.
 pub(super) fn websocket(head: &mut Parts) -> Option<Upgrading> {
-    let protocol = head.headers.get(header::UPGRADE)?;
+    let protocol = head.headers.get_rare(&header::UPGRADE)?;
     if head.method != Method::GET {
         return None;
     }
     let upgrading = head.extensions.remove()?;
     protocol.as_bytes().eq_ignore_ascii_case(b"websocket").then_some(upgrading)
+}
+
+#[test]
+fn the_name_of_a_host_is_that_of_its_authority() {
+    for text in
+        ["a", "A.b.:80", "a:", ":80", "[::1]", "[::1]:80", "a[::1]", "me@a:1", "me:secret@a"]
+    {
+        let Ok(authority) = text.parse::<Authority>() else { continue };
+        let expected = authority.host().trim_end_matches('.').to_ascii_lowercase();
+        assert_eq!(host_name(&authority), expected, "{text}");
+    }
 }

@@ -25,7 +25,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header, request:
 use outrigger_calls::{Body, CanonicalPath, body, marks, remove_headers, strip_hop_by_hop};
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
-    Client, Host, Upgrading,
+    Client, Host, RareHeaders, Upgrading,
     http::Reply,
     names,
     trace::{Sampling, Started, Trace},
@@ -58,11 +58,12 @@ pub(crate) async fn answer(
     client: &Client,
     request: Request<Body>,
 ) -> Reply {
-    let started = Started::now(&*host.world);
+    let arrived = host.world.mono();
     let (mut head, mut body) = request.into_parts();
     let sampling = Sampling { overrules_callers: true, ..host.settings.sampling_rate.get() };
     let is_grpc = head::is_grpc(&head.headers);
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
+    let started = Started::of_span(&*host.world, &trace, arrived);
     let sender = Sender { address: client.address, is_secure: false, is_proxied: false };
     let mut exchange = Exchange {
         host,
@@ -74,7 +75,7 @@ pub(crate) async fn answer(
         admission: Admission::new(sender),
     };
 
-    let origin = head.headers.get(header::ORIGIN).cloned();
+    let origin = head.headers.get_rare(&header::ORIGIN).cloned();
     let (mut reply, code) = match exchange.route(ingress, client, &mut head, &mut body).await {
         Ok(reply) => (reply, None),
         Err(refusal) => {
@@ -82,7 +83,7 @@ pub(crate) async fn answer(
             (refusal.into_reply(&exchange.trace, is_grpc), Some(code))
         }
     };
-    if !is_grpc && !head.headers.contains_key(header::EXPECT) {
+    if !is_grpc && !head.headers.has_rare(&header::EXPECT) {
         upload::discard(&host.world, body);
     }
     exchange.complete(&mut reply, origin);
@@ -93,7 +94,7 @@ pub(crate) async fn answer(
         head: &head,
         client: exchange.admission.visitor.sender.address,
         request_id: exchange.admission.request_id(),
-        rule: exchange.entry.map(|entry| &entry.rule.name),
+        rule: exchange.entry.map(|Entry { rule, .. }| (&rule.name, &rule.metrics)),
         status: reply.status(),
         code,
     };
@@ -195,7 +196,9 @@ impl<'a> Exchange<'a> {
 
         let mark = |headers: &mut HeaderMap| {
             headers.insert(marks::GATEWAY, named.clone());
-            headers.extend(variant.map(|variant| (marks::VARIANT, variant.into())));
+            if let Some(variant) = variant {
+                headers.insert(marks::VARIANT, variant.into());
+            }
         };
 
         // A mirror does not get what is meant for one backend, such as its credentials.
@@ -233,6 +236,9 @@ impl<'a> Exchange<'a> {
 
     /// What tells its response from others for the same URL: the rule's changes of headers, and the headers that chose the rule.
     fn variant(&self, backend: &Backend, headers: &HeaderMap) -> Option<u64> {
+        if self.varies.is_empty() {
+            return backend.variant;
+        }
         let chosen_by: Vec<_> = self
             .varies
             .iter()
