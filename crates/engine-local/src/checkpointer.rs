@@ -295,6 +295,10 @@ impl Checkpointer {
 
     /// Sleeps briefly so that others can use the disk, unless a commit or other work is waiting.
     fn pause(&self) {
+        // During a step of compaction two more layers may fill, so a retired one must not wait for its end.
+        let retired = std::mem::take(&mut self.tasks.lock().retired);
+        drop(retired);
+
         let has_work = |tasks: &Tasks| tasks.job.is_some() || tasks.lookup.is_some();
         let waits = || self.pipeline.is_held() || has_work(&self.tasks.lock());
         if !self.is_urgent.load(Ordering::Relaxed) && !waits() {
