@@ -22,6 +22,9 @@ pub struct Options {
 }
 
 impl Options {
+    /// The default of [`Options::checkpoint_bytes`].
+    pub const CHECKPOINT_BYTES: usize = 36 << 20;
+
     /// The defaults, for a node at `address`.
     #[must_use]
     pub fn at(address: String) -> Self {
@@ -29,7 +32,7 @@ impl Options {
             address,
             seeds: Vec::new(),
             election_timeout: Duration::from_millis(400),
-            checkpoint_bytes: 36 << 20,
+            checkpoint_bytes: Self::CHECKPOINT_BYTES,
             log_bytes_kept: 64 << 20,
             clock: None,
         }
