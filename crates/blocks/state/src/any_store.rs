@@ -102,11 +102,8 @@ impl AnyStore {
     ) -> Result<u64, ApplyError> {
         let elsewhere = |what: String| Err(ApplyError::FenceElsewhere { what });
         match (self, fences.first()) {
-            (Self::Embedded(store), None) if also.is_empty() => {
-                Ok(store.apply(changes, deadline).await?.revision)
-            }
             (Self::Embedded(store), _) => {
-                Ok(Box::pin(store.apply_with(changes, fences, also, deadline)).await?.revision)
+                Ok(store.apply_with(changes, fences, also, deadline).await?.revision)
             }
             (Self::External(_), Some(fence)) => elsewhere(fence.to_string()),
             (Self::External(_), None) if !also.is_empty() => elsewhere("the outbox".to_owned()),

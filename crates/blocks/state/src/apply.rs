@@ -20,7 +20,7 @@ use outrigger_kernel::{
     logical::{self, HybridStamp},
     within,
 };
-use outrigger_keyspace::{Committed, Record, StoreFault, TransactError, Tx, Write, limits};
+use outrigger_keyspace::{Committed, StoreFault, TransactError, Tx, Write, limits};
 use outrigger_work::idempotency::Receipt;
 use prost::Message;
 
@@ -31,8 +31,6 @@ const EXPIRY_MAX: Wall = Wall(253_402_300_799_999);
 struct Plan {
     writes: Vec<Write>,
     conditions: Vec<Condition>,
-    fences: Vec<Fence>,
-    guard: Guard,
 }
 
 /// Conditions of a commit that lie outside the store's own keys, in the same key space.
@@ -113,37 +111,45 @@ impl Store {
         also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<Committed, ApplyError> {
-        self.apply_guarded(changes, (fences, Guard::default()), also, deadline).await
+        self.apply_guarded(changes, (&fences, &Guard::default()), also, deadline).await
     }
 
     /// Like [`Store::apply_with`], if the guard holds too.
     pub(crate) async fn apply_guarded(
         &self,
         changes: Vec<Change>,
-        (fences, guard): (Vec<Fence>, Guard),
+        (fences, guard): (&[Fence], &Guard),
         also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<Committed, ApplyError> {
         if let Some(fence) = fences.iter().find(|fence| !fence.is_of(self.space())) {
             return Err(ApplyError::FenceElsewhere { what: fence.to_string() });
         }
-        let mut plan = Plan { fences, guard, ..self.plan(changes)? };
-        plan.writes.extend(also);
-        self.commit_plan(plan, deadline).await
-    }
-
-    async fn commit_plan(&self, plan: Plan, deadline: Deadline) -> Result<Committed, ApplyError> {
+        let plan = self.plan(changes, also)?;
         self.check_deadline(deadline)?;
-        let is_blind =
-            plan.conditions.is_empty() && plan.fences.is_empty() && plan.guard.is_empty();
-        if is_blind && !plan.writes.is_empty() {
-            return self.commit_blind(plan.writes, deadline).await;
+        let is_blind = plan.conditions.is_empty() && fences.is_empty() && guard.is_empty();
+        if !is_blind || plan.writes.is_empty() {
+            // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
+            return Box::pin(self.commit_checked(&plan, (fences, guard), deadline)).await;
         }
 
-        let plan = &plan;
+        let space = self.space();
+        match within(&**space.world(), deadline, space.write(plan.writes)).await {
+            Ok(committed) => Ok(committed?),
+            Err(_) => Err(StoreFault::Elapsed.into()),
+        }
+    }
+
+    /// Commits `plan` in a transaction that checks all conditions.
+    async fn commit_checked(
+        &self,
+        plan: &Plan,
+        (fences, guard): (&[Fence], &Guard),
+        deadline: Deadline,
+    ) -> Result<Committed, ApplyError> {
         let body = |tx: Tx| async move {
-            plan.guard.check(&tx).await?;
-            for fence in &plan.fences {
+            guard.check(&tx).await?;
+            for fence in fences {
                 if !fence.holds(&tx).await? {
                     let what = fence.to_string();
                     let token = fence.token();
@@ -158,26 +164,12 @@ impl Store {
             Ok(())
         };
 
-        // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
-        let transaction = Box::pin(self.space().transact::<_, ApplyError, _, _>(deadline, body));
+        let transaction = self.space().transact::<_, ApplyError, _, _>(deadline, body);
         let ((), committed) = transaction.await.map_err(TransactError::into_error)?;
         Ok(committed)
     }
 
-    /// Commits writes that depend on no read.
-    pub(crate) async fn commit_blind(
-        &self,
-        writes: Vec<Write>,
-        deadline: Deadline,
-    ) -> Result<Committed, ApplyError> {
-        let commit = self.space().write(writes);
-        match within(&**self.space().world(), deadline, commit).await {
-            Ok(committed) => Ok(committed?),
-            Err(_) => Err(StoreFault::Elapsed.into()),
-        }
-    }
-
-    fn plan(&self, changes: Vec<Change>) -> Result<Plan, ApplyError> {
+    fn plan(&self, changes: Vec<Change>, mut also: Vec<Write>) -> Result<Plan, ApplyError> {
         if changes.len() > OPERATIONS_MAX {
             return Err(ApplyError::TooManyOperations { count: changes.len() });
         }
@@ -185,12 +177,8 @@ impl Store {
         let now = self.space().now();
         // One stamp for all changes: they become visible together.
         let stamp = logical::stamp(&**self.space().world(), now);
-        let mut plan = Plan {
-            writes: Vec::with_capacity(changes.len()),
-            conditions: Vec::new(),
-            fences: Vec::new(),
-            guard: Guard::default(),
-        };
+        let writes = Vec::with_capacity(changes.len() + also.len());
+        let mut plan = Plan { writes, conditions: Vec::new() };
 
         for change in changes {
             let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;
@@ -204,6 +192,7 @@ impl Store {
                 Change::Delete(_) => Write::Delete { key: stored_key },
             });
         }
+        plan.writes.append(&mut also);
         Ok(plan)
     }
 
@@ -252,11 +241,10 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
     if bytes > limits::VALUE_BYTES_MAX {
         return Err(ApplyError::ValueTooLarge { key: set.key, bytes });
     }
-    Ok(Write::Put {
-        key: stored_key,
-        value: entry.encode_record(),
-        expires_at: expiry(set.ttl, now),
-    })
+    // As `encode_record` does, without measuring it again.
+    let mut value = Vec::with_capacity(bytes);
+    entry.encode_raw(&mut value);
+    Ok(Write::Put { key: stored_key, value: value.into(), expires_at: expiry(set.ttl, now) })
 }
 
 /// When a value expires that is written `now`.

@@ -71,8 +71,8 @@ impl Guarded for Store {
         Box::pin(async move {
             let unchanged =
                 Some((self.stored_key(key).map_err(ApplyError::Key)?, etag::parse(etag)));
-            let conditions = (Vec::new(), Guard { unchanged, ..Guard::default() });
-            match self.apply_guarded(changes, conditions, Vec::new(), deadline).await {
+            let guard = Guard { unchanged, ..Guard::default() };
+            match self.apply_guarded(changes, (&[], &guard), Vec::new(), deadline).await {
                 Err(ApplyError::SomeEtagMismatch) => {
                     Err(ApplyError::EtagMismatch { key: key.to_owned() })
                 }

@@ -70,11 +70,12 @@ impl Store {
             return Err(GetError::TooManyKeys { count: keys.len() });
         }
 
-        let stored = keys
-            .iter()
-            .map(|key| self.stored_key(key))
-            .collect::<Result<Vec<Bytes>, _>>()
-            .map_err(GetError::Key)?;
+        let stored_key = |key: &String| self.stored_key(key).map_err(GetError::Key);
+        let stored: &[Bytes] = match keys {
+            // The usual read needs no list on the heap.
+            [key] => &[stored_key(key)?],
+            _ => &keys.iter().map(stored_key).collect::<Result<Vec<_>, _>>()?,
+        };
         let snapshot = self.space().snapshot(level).await?;
         let mut items = Vec::with_capacity(keys.len());
         let mut bytes = 0;

@@ -5,7 +5,7 @@ use crate::{
     error::{ApplyError, GetError},
     etag,
     item::Item,
-    tables::{ENTRIES, Region},
+    tables::{Entry, Region},
 };
 use bytes::Bytes;
 use outrigger_kernel::{
@@ -74,7 +74,7 @@ impl Store {
             return Ok(None);
         }
 
-        let entry = ENTRIES.decode(value.bytes)?;
+        let entry = Entry::from_stored(value.bytes)?;
         let stamp = HybridStamp::from_bits(entry.stamp);
         // Advance the hybrid clock: everything that the reader does next is stamped later.
         logical::observe(&**self.space.world(), stamp);

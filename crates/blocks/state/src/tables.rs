@@ -21,9 +21,10 @@
 //! Records are protocol buffers, so that later releases can add fields; the number of a removed field is never reused.
 //! Etag and expiry are normally not in the record: the key space keeps a revision and an expiry with every value.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
+use std::ops::Range;
 
 /// Every state entry of every region.
 pub(crate) const ENTRIES: Table<(String, Tail), Entry> = Table::new(0x0100);
@@ -213,6 +214,40 @@ pub(crate) struct Entry {
     pub(crate) original_revision: u64,
 }
 
+impl Entry {
+    /// The same as `ENTRIES.decode`, and several times cheaper for what a save writes.
+    pub(crate) fn from_stored(mut stored: Bytes) -> Result<Self, Corrupt> {
+        let Some((data, content_type, stamp)) = usual_fields(&stored) else {
+            return ENTRIES.decode(stored);
+        };
+        let content_type = content_type.to_owned();
+        stored.truncate(data.end);
+        stored.advance(data.start);
+        Ok(Self { data: stored, content_type, stamp, original_revision: 0 })
+    }
+}
+
+/// The place of the data, the content type and the stamp of an [`Entry`] that has just these fields, in this order. The content type
+/// may be missing.
+fn usual_fields(stored: &[u8]) -> Option<(Range<usize>, &str, u64)> {
+    // The number and the wire type of each field.
+    const DATA: u8 = 0x0a;
+    const CONTENT_TYPE: u8 = 0x12;
+    const STAMP: u8 = 0x19;
+
+    let mut rest = stored.strip_prefix(&[DATA])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    let start = stored.len() - rest.len();
+    let (content_type, rest) = match rest.get(length..)? {
+        [CONTENT_TYPE, length @ ..0x80, rest @ ..] => {
+            rest.split_at_checked(usize::from(*length))?
+        }
+        rest => (&[][..], rest),
+    };
+    let stamp = u64::from_le_bytes(rest.strip_prefix(&[STAMP])?.try_into().ok()?);
+    Some((start..start + length, str::from_utf8(content_type).ok()?, stamp))
+}
+
 /// What the runtimes of an app have recorded about their components.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
@@ -233,6 +268,26 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn the_usual_form_is_decoded_as_any_other(
+            data in proptest::collection::vec(any::<u8>(), 0..200),
+            content_type in "|application/json|.{0,130}",
+            (stamp, original_revision) in (0..3_u64, 0..2_u64),
+            damage: Option<(prop::sample::Index, Option<u8>)>,
+        ) {
+            let entry = Entry { data: data.into(), content_type, stamp, original_revision };
+            let mut stored = entry.encode_record().to_vec();
+            if let Some((index, byte)) = damage && !stored.is_empty() {
+                let at = index.index(stored.len());
+                match byte {
+                    Some(byte) => stored[at] = byte,
+                    None => stored.truncate(at),
+                }
+            }
+            let stored = Bytes::from(stored);
+            prop_assert_eq!(Entry::from_stored(stored.clone()), ENTRIES.decode(stored));
+        }
+
         #[test]
         fn region_agrees_with_the_table(region: String, key: String) {
             let stored = Region::new(region.clone()).key(&key);

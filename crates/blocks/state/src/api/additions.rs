@@ -57,7 +57,7 @@ impl StateStore<'_> {
         // The engine cannot add to ciphertext.
         let is_encrypted = self.component.encryption.primary.is_some();
         let has_conditions = !increment.fences.is_empty()
-            || !self.fences.all().is_empty()
+            || !self.fences.is_empty()
             || self.commit().1.get().is_some();
         match self.add_to_row(&increment.key, increment.delta)? {
             _ if increment.lifetime.is_some() => self.add_by_transaction(increment, deadline).await,

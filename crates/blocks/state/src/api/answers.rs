@@ -8,7 +8,7 @@ use super::{
 use crate::Item;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use http::{HeaderName, header};
+use http::{HeaderName, HeaderValue, header};
 use outrigger_command::{client::ApiResponse, failure::Failure};
 use outrigger_kernel::logical::HybridStamp;
 use outrigger_resources::json::Json;
@@ -55,7 +55,7 @@ impl<A: Answer> Answer for AtRevision<A> {
         let mut reply = self.answer.into_reply()?;
         if let Some(revision) = self.revision {
             let name = const { HeaderName::from_static(names::REVISION) };
-            reply.headers_mut().insert(name, revision.into());
+            move_to_header(&mut reply, name, revision.to_string());
         }
         if let Some(saga) = &self.pending {
             set_header(&mut reply, HeaderName::from_static(names::PENDING), saga);
@@ -86,10 +86,12 @@ pub struct StoredValue(pub(super) Item);
 impl Answer for StoredValue {
     fn into_reply(self) -> Result<Reply, Fault> {
         let Self(item) = self;
-        let metadata = response_metadata(&item);
-        let mut reply = data(item.data, item.content_type.as_deref());
-        set_header(&mut reply, header::ETAG, &item.etag);
-        for (name, value) in &metadata {
+        let metadata = item.expires_at.is_some().then(|| response_metadata(&item));
+        // JSON is the default, whose header needs no copy.
+        let content_type = item.content_type.as_deref().filter(|given| *given != names::JSON);
+        let mut reply = data(item.data, content_type);
+        move_to_header(&mut reply, header::ETAG, item.etag);
+        for (name, value) in metadata.iter().flatten() {
             if let Ok(name) = HeaderName::try_from(format!("{}{name}", names::METADATA_PREFIX)) {
                 set_header(&mut reply, name, value);
             }
@@ -97,13 +99,20 @@ impl Answer for StoredValue {
 
         if item.stamp != HybridStamp::default() {
             let stamp = item.stamp.to_bits().to_string();
-            set_header(&mut reply, HeaderName::from_static(names::STAMP), &stamp);
+            move_to_header(&mut reply, const { HeaderName::from_static(names::STAMP) }, stamp);
         }
         Ok(reply)
     }
 
     fn document(responses: &mut Responses<'_>) {
         Content::document(responses);
+    }
+}
+
+/// Like [`set_header`], without a copy of `value`.
+fn move_to_header(reply: &mut Reply, name: HeaderName, value: String) {
+    if let Ok(value) = HeaderValue::try_from(value) {
+        reply.headers_mut().insert(name, value);
     }
 }
 

@@ -97,7 +97,8 @@ async fn add(
     request: Request<'_, AddToCounter>,
 ) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
+    let mut store = find(x.host, x.trace, &store)?.without_cache();
+    store.join_session(&x.parts.headers);
     let Addition { add, inbox_id } = request.json().await?;
     let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), true);
@@ -136,7 +137,8 @@ async fn get(
     _: Request<'_, GetCounter>,
 ) -> Result<AtRevision<Json<Counter>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
+    let mut store = find(x.host, x.trace, &store)?;
+    store.join_session(&x.parts.headers);
     let physical = store.physical(&key)?;
     store.count_uses([&*physical].into_iter(), false);
 
@@ -156,7 +158,8 @@ async fn delete(
     _: Request<'_, DeleteCounter>,
 ) -> Result<AtRevision<Empty>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers).without_cache();
+    let mut store = find(x.host, x.trace, &store)?.without_cache();
+    store.join_session(&x.parts.headers);
     let deletion =
         Tally::deletion((&store.component.store, &store.component.name), &store.physical(&key)?);
     let (changes, also) = deletion.map_err(|why| store.illegal_key("", &why))?;

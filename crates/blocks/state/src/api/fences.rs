@@ -4,7 +4,7 @@
 //! would let a former holder write after a slip in the name. So an entry that is evidently meant as a fence is refused.
 
 use crate::codes;
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use outrigger_coordination::Fence;
 use outrigger_locks::api::{FENCES_MAX, fence, fences};
 use outrigger_resources::spellings::nearest;
@@ -66,8 +66,15 @@ impl MetadataFences {
         Ok(())
     }
 
-    pub(super) fn all(&self) -> Vec<Fence> {
-        self.0.lock().values().cloned().collect()
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub(super) fn add_to(&self, fences: &mut Vec<Fence>) {
+        let known = self.0.lock();
+        if !known.is_empty() {
+            fences.extend(known.values().cloned());
+        }
     }
 }
 
@@ -76,6 +83,10 @@ impl MetadataFences {
 /// # Errors
 /// If one is malformed or has a wrong name, or if there are too many.
 pub fn header_fences(host: &Host, headers: &HeaderMap) -> Result<Vec<Fence>, Fault> {
+    if !headers.keys().any(may_name_fence) {
+        return Ok(Vec::new());
+    }
+
     let mut all = fences(host, headers)?;
     for (name, value) in headers.iter().filter(|(name, _)| *name != names::IF_FENCE) {
         let name = name.as_str();
@@ -107,6 +118,11 @@ pub fn refuse_fences(x: &Exchange<'_>, store: &str) -> Result<(), Fault> {
     Ok(())
 }
 
+/// A quick test that rules out the usual headers: the name of a fence, and every name that resembles it, has an `f`.
+fn may_name_fence(name: &HeaderName) -> bool {
+    name.as_str().bytes().any(|letter| letter == b'f')
+}
+
 pub(super) fn is_fence_name(name: &str) -> bool {
     letters(name).eq(NAME.chars())
 }
@@ -136,4 +152,24 @@ fn misspelt(name: &str, right: &str) -> Fault {
     malformed(&format!(
         "{name:.64} would not be checked as a fence: name it {right}, with the value STORE/RESOURCE; token=N"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        GUESSES, HeaderName, NAME, is_fence_name, may_name_fence, names, resembles_fence_name,
+    };
+
+    #[test]
+    fn the_quick_test_passes_every_name_that_the_exact_ones_know() {
+        for known in GUESSES.into_iter().chain([NAME, names::IF_FENCE]) {
+            let slips =
+                (0..known.len()).map(|at| format!("X-{}_{}", &known[..at], &known[at + 1..]));
+            for text in slips.chain([known.to_uppercase(), known.replace('f', "")]) {
+                let name = HeaderName::try_from(&text).unwrap();
+                let is_known = is_fence_name(name.as_str()) || resembles_fence_name(name.as_str());
+                assert!(may_name_fence(&name) || !is_known, "{text}");
+            }
+        }
+    }
 }

@@ -3,11 +3,12 @@
 use super::{
     fences::header_fences,
     metadata::response_metadata,
-    operation::{self, BULK_DELETE, DELETE, SAVE, StateStore, WriteOptions, find},
+    operation::{self, BULK_DELETE, DELETE, NO_METADATA, SAVE, StateStore, WriteOptions, find},
     outbox::Transaction,
     search::{Found, Search},
 };
 use crate::{Change, Concurrency, Consistency};
+use http::HeaderName;
 use outrigger_events::envelope::is_content_type;
 use outrigger_kernel::Deadline;
 use outrigger_proto::{
@@ -47,9 +48,9 @@ async fn get(x: Call, request: Request<pb::GetStateRequest>) -> Answer<pb::GetSt
         StateConsistency::ConsistencyEventual => Some("eventual"),
         StateConsistency::ConsistencyStrong => Some("strong"),
     };
-    let store = find(&x.host, &x.trace, &request.store_name)?
-        .with_consistency(consistency, headers.as_ref())?
-        .with_metadata(&request.metadata);
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.set_consistency(consistency, headers.as_ref())?;
+    store.pass_metadata(&request.metadata);
     let item = store.get(&request.key, x.deadline).await?;
     Ok(respond(
         &store,
@@ -66,9 +67,9 @@ async fn get_many(
 ) -> Answer<pb::GetBulkStateResponse> {
     let (headers, _, request) = request.into_parts();
     let consistency = consistency_in(&request.metadata);
-    let store = find(&x.host, &x.trace, &request.store_name)?
-        .with_consistency(consistency, headers.as_ref())?
-        .with_metadata(&request.metadata);
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.set_consistency(consistency, headers.as_ref())?;
+    store.pass_metadata(&request.metadata);
     let found = store.get_many(&request.keys, x.deadline).await?;
     let items = request.keys.into_iter().zip(found).map(|(key, item)| match item {
         Err(fault) => {
@@ -88,9 +89,9 @@ async fn save(x: Call, request: Request<pb::SaveStateRequest>) -> Answer<()> {
     let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
-    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
-    let changes = request.states.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
-    let changes = changes.collect::<Result<_, _>>()?;
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.join_session(headers.as_ref());
+    let changes = changes(&store, request.states, set)?;
     once(key, store.commit(), x.deadline, |due| store.apply(SAVE, changes, fences, due)).await?;
     Ok(respond(&store, ()))
 }
@@ -104,15 +105,15 @@ pub async fn save_items(
     deadline: Deadline,
 ) -> Result<(), Fault> {
     let store = find(host, trace, store)?;
-    let changes = items.into_iter().map(|item| set(&store, item, &BTreeMap::new()));
-    store.apply(SAVE, changes.collect::<Result<_, _>>()?, Vec::new(), deadline).await
+    store.apply(SAVE, changes(&store, items, set)?, Vec::new(), deadline).await
 }
 
 async fn delete(x: Call, request: Request<pb::DeleteStateRequest>) -> Answer<()> {
     let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
-    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.join_session(headers.as_ref());
     let write_options =
         write_options(request.etag, request.options, request.metadata, &BTreeMap::new());
     let change = store.delete(&request.key, write_options)?;
@@ -125,9 +126,9 @@ async fn delete_many(x: Call, request: Request<pb::DeleteBulkStateRequest>) -> A
     let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
-    let store = find(&x.host, &x.trace, &request.store_name)?.in_session(headers.as_ref());
-    let changes = request.states.into_iter().map(|item| remove(&store, item, &BTreeMap::new()));
-    let changes = changes.collect::<Result<_, _>>()?;
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.join_session(headers.as_ref());
+    let changes = changes(&store, request.states, remove)?;
     once(key, store.commit(), x.deadline, |due| store.apply(BULK_DELETE, changes, fences, due))
         .await?;
     Ok(respond(&store, ()))
@@ -137,9 +138,9 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
     let fences = header_fences(&x.host, request.metadata().as_ref())?;
     let key = RequestKey::of_grpc(&x, &request)?;
     let (headers, _, request) = request.into_parts();
-    let store = find(&x.host, &x.trace, &request.store_name)?
-        .in_session(headers.as_ref())
-        .with_metadata(&request.metadata);
+    let mut store = find(&x.host, &x.trace, &request.store_name)?;
+    store.join_session(headers.as_ref());
+    store.pass_metadata(&request.metadata);
 
     // An item's metadata replaces the request's, but both fences must hold.
     store.note_fences(&request.metadata)?;
@@ -164,10 +165,9 @@ async fn transact(x: Call, request: Request<pb::ExecuteStateTransactionRequest>)
 
 async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::QueryStateResponse> {
     let (headers, _, request) = request.into_parts();
-    let store = find(&x.host, &x.trace, &request.store_name)?
-        .in_session(headers.as_ref())
-        .without_cache()
-        .with_metadata(&request.metadata);
+    let mut store = find(&x.host, &x.trace, &request.store_name)?.without_cache();
+    store.join_session(headers.as_ref());
+    store.pass_metadata(&request.metadata);
     let (found, token) =
         Search::query(&store, request.query.as_bytes(), &request.metadata, x.deadline).await?;
     let result = |(key, item): Found| {
@@ -186,7 +186,9 @@ async fn query(x: Call, request: Request<pb::QueryStateRequest>) -> Answer<pb::Q
 fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     let mut response = Response::new(message);
     if let Some(revision) = store.revision() {
-        response.metadata_mut().insert(names::REVISION, revision.into());
+        // A name that is given as text would be checked at run time.
+        let name = const { HeaderName::from_static(names::REVISION) };
+        response.metadata_mut().as_mut().insert(name, revision.into());
     }
     if let Some(saga) = store.pending.seen.get().and_then(|saga| saga.parse().ok()) {
         response.metadata_mut().insert(names::PENDING, saga);
@@ -210,6 +212,20 @@ fn consistency_in(metadata: &Metadata) -> Option<&str> {
 }
 
 type Metadata = BTreeMap<String, String>;
+
+/// The `change` for each item of a request that has no metadata of its own.
+fn changes(
+    store: &StateStore<'_>,
+    items: Vec<StateItem>,
+    change: impl Fn(&StateStore<'_>, StateItem, &Metadata) -> Result<Change, Fault>,
+) -> Result<Vec<Change>, Fault> {
+    // A loop: collecting results would not know the length, and would move each large change several times.
+    let mut changes = Vec::with_capacity(items.len());
+    for item in items {
+        changes.push(change(store, item, &NO_METADATA)?);
+    }
+    Ok(changes)
+}
 
 /// Builds the change that sets `item`. The request's `metadata` applies unless the item overrides it.
 fn set(store: &StateStore<'_>, item: StateItem, metadata: &Metadata) -> Result<Change, Fault> {

@@ -17,7 +17,11 @@ pub(super) fn count_uses<'k>(
     is_write: bool,
 ) {
     let Some(mut all) = host.part().get_or_init(Heat::default).0.try_lock() else { return };
-    let hot = all.entry(Arc::clone(store)).or_default();
+    // Not by `entry` alone: all threads share the reference count of the name.
+    let hot = match all.get_mut(store) {
+        Some(hot) => hot,
+        None => all.entry(Arc::clone(store)).or_default(),
+    };
     let now = host.world.mono();
     keys.for_each(|key| hot.count(key, is_write, now));
 }

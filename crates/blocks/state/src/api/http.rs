@@ -94,9 +94,9 @@ async fn get(
     request: Request<'_, GetState>,
 ) -> Result<AtRevision<Option<StoredValue>>, Fault> {
     let [store, key] = x.name_and_key()?;
-    let store = find(x.host, x.trace, &store)?
-        .with_consistency(request.query().consistency.get(), &x.parts.headers)?
-        .with_metadata(&x.metadata());
+    let mut store = find(x.host, x.trace, &store)?;
+    store.set_consistency(request.query().consistency.get(), &x.parts.headers)?;
+    store.pass_metadata(&x.metadata());
     let item = store.get(&key, x.deadline).await?;
     Ok(AtRevision::of(&store, item.map(StoredValue)))
 }
@@ -107,7 +107,8 @@ async fn delete(
 ) -> Result<AtRevision<Empty>, Fault> {
     let [store, key] = x.name_and_key()?;
     let query = request.query();
-    let store = find(x.host, x.trace, &store)?.in_session(&x.parts.headers);
+    let mut store = find(x.host, x.trace, &store)?;
+    store.join_session(&x.parts.headers);
     let mut tags = x.parts.headers.get_all(header::IF_MATCH).iter();
     let etag = tags.next().map(|value| {
         let text = value.to_str().map_err(|_| malformed("If-Match is not text"))?;
@@ -133,7 +134,8 @@ async fn save(
     x: &Exchange<'_>,
     request: Request<'_, SaveState>,
 ) -> Result<AtRevision<Empty>, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
+    let mut store = find(x.host, x.trace, &request.path()?[0])?;
+    store.join_session(&x.parts.headers);
     let items = request.json_with(parse_list).await?;
     let changes = changes(&store, items, x.content(), &x.metadata())?;
     let fences = store.fences_of(x)?;
@@ -162,20 +164,26 @@ fn changes(
     list: &Bytes,
     metadata: &BTreeMap<String, String>,
 ) -> Result<Vec<Change>, Fault> {
-    items.into_iter().map(|item| change(store, item, Some(list), metadata)).collect()
+    // A loop: collecting results would not know the length, and would move each large change several times.
+    let mut changes = Vec::with_capacity(items.len());
+    for item in items {
+        changes.push(change(store, item, Some(list), metadata)?);
+    }
+    Ok(changes)
 }
 
 async fn transact(
     x: &Exchange<'_>,
     request: Request<'_, ExecuteStateTransaction>,
 ) -> Result<AtRevision<WithHeaders<Empty>>, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?.in_session(&x.parts.headers);
+    let mut store = find(x.host, x.trace, &request.path()?[0])?;
+    store.join_session(&x.parts.headers);
     let transaction = request.json().await?;
     let Metadata(mut metadata) = transaction.metadata.unwrap_or_default();
     store.note_fences(&metadata)?;
     metadata.extend(x.metadata());
 
-    let store = store.with_metadata(&metadata);
+    store.pass_metadata(&metadata);
     let changes =
         of_steps(&store, transaction.operations.unwrap_or_default(), x.content(), &metadata)?;
     let fences = store.fences_of(x)?;
@@ -206,7 +214,7 @@ pub async fn transact_with(
     }
     store.joined = Some((joined.space, joined.unchanged.0, joined.unchanged.1));
 
-    let store = store.with_metadata(&metadata);
+    store.pass_metadata(&metadata);
     let mut changes = of_steps(&store, parse_list(operations.as_bytes())?, x.content(), &metadata)?;
     changes.also = joined.writes;
     changes.commit(store.fences_of(x)?, x.trace, x.deadline).await?;
@@ -252,12 +260,12 @@ async fn get_many(
     x: &Exchange<'_>,
     request: Request<'_, GetBulkState>,
 ) -> Result<AtRevision<BulkValues>, Fault> {
-    let store = find(x.host, x.trace, &request.path()?[0])?;
-    let store = store.with_consistency(request.query().consistency.get(), &x.parts.headers)?;
+    let mut store = find(x.host, x.trace, &request.path()?[0])?;
+    store.set_consistency(request.query().consistency.get(), &x.parts.headers)?;
     let wanted = request.json().await?;
     let Metadata(mut metadata) = wanted.metadata.unwrap_or_default();
     metadata.extend(x.metadata());
-    let store = store.with_metadata(&metadata);
+    store.pass_metadata(&metadata);
     let keys = wanted.keys.unwrap_or_default();
     let items = store.get_many(&keys, x.deadline).await?;
     Ok(AtRevision::of(&store, BulkValues { keys, items }))
@@ -269,8 +277,10 @@ fn searched<'a>(
     name: &str,
     consistency: Option<&str>,
 ) -> Result<StateStore<'a>, Fault> {
-    let store = find(x.host, x.trace, name)?.without_cache();
-    Ok(store.with_consistency(consistency, &x.parts.headers)?.with_metadata(&x.metadata()))
+    let mut store = find(x.host, x.trace, name)?.without_cache();
+    store.set_consistency(consistency, &x.parts.headers)?;
+    store.pass_metadata(&x.metadata());
+    Ok(store)
 }
 
 async fn query(

@@ -36,6 +36,6 @@ pub(super) fn flag(metadata: &BTreeMap<String, String>, name: &str) -> Result<bo
 
 /// The response metadata of a value.
 pub(super) fn response_metadata(item: &Item) -> BTreeMap<String, String> {
-    let expiry = item.expires_at.map(outrigger_server::clock::rfc3339);
-    expiry.map(|time| (names::TTL_EXPIRE_TIME.to_owned(), time)).into_iter().collect()
+    let Some(expiry) = item.expires_at else { return BTreeMap::new() };
+    BTreeMap::from([(names::TTL_EXPIRE_TIME.to_owned(), outrigger_server::clock::rfc3339(expiry))])
 }

@@ -51,7 +51,9 @@ use std::{
 /// Most bytes of metadata that one request passes to a store. Each key gets a copy of the request's.
 const METADATA_BYTES_MAX: usize = 32 << 20;
 
-/// A state store, bound to one app.
+pub(super) static NO_METADATA: BTreeMap<String, String> = BTreeMap::new();
+
+/// A state store, bound to one app. It is large, so it is set up in place rather than passed through builders.
 pub(super) struct StateStore<'a> {
     pub(super) host: &'a Host,
     trace: &'a Trace,
@@ -134,7 +136,7 @@ pub(super) fn find<'a>(
 
     // A cache needs the mark for its flushes in any case.
     let mark = mark.filter(|mark| cached.is_some() || !mark.allows_writes()).cloned();
-    let store = StateStore {
+    let mut store = StateStore {
         host,
         trace,
         component,
@@ -153,7 +155,8 @@ pub(super) fn find<'a>(
         pending: Pending::default(),
         receipt: OnceLock::new(),
     };
-    Ok(store.with_metadata(&BTreeMap::new()))
+    store.pass_metadata(&NO_METADATA);
+    Ok(store)
 }
 
 /// Rejects anything but `strong` and `eventual`.
@@ -187,11 +190,11 @@ impl StateStore<'_> {
     }
 
     /// Sets the consistency of reads: the newest state, unless the request says `eventual` or names a revision.
-    pub(super) fn with_consistency(
-        self,
+    pub(super) fn set_consistency(
+        &mut self,
         consistency: Option<&str>,
         headers: &HeaderMap,
-    ) -> Result<Self, Fault> {
+    ) -> Result<(), Fault> {
         let consistency = check_consistency(consistency)?;
         let seen = headers.get(&REVISION).filter(|value| !value.is_empty()).map(|value| {
             let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
@@ -203,22 +206,23 @@ impl StateStore<'_> {
             })
         });
 
-        let oldest = match (consistency, seen.transpose()?) {
+        self.oldest = match (consistency, seen.transpose()?) {
             (Consistency::Strong, _) => None,
             (Consistency::Eventual, None) => Some(0),
             (_, seen) => seen,
         };
-        Ok(Self { oldest, consistency, ..self }.in_session(headers))
+        self.consistency = consistency;
+        self.join_session(headers);
+        Ok(())
     }
 
     /// Passes the request's context to a store that has sites.
-    pub(super) fn in_session(self, headers: &HeaderMap) -> Self {
-        let AnyStore::External(store) = &self.component.store else { return self };
+    pub(super) fn join_session(&mut self, headers: &HeaderMap) {
+        let AnyStore::External(store) = &self.component.store else { return };
         let context = headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes());
-        let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return self };
-        let for_request = Some(AnyStore::External(store));
-        let session = Some(!context.is_empty());
-        Self { for_request, session, ..self }
+        let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return };
+        self.for_request = Some(AnyStore::External(store));
+        self.session = Some(!context.is_empty());
     }
 
     /// Waits for the request's context, and notes the store's, for work that passes the request's store by.
@@ -238,14 +242,15 @@ impl StateStore<'_> {
     }
 
     /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
-    pub(super) fn with_metadata(self, metadata: &BTreeMap<String, String>) -> Self {
+    pub(super) fn pass_metadata(&mut self, metadata: &BTreeMap<String, String>) {
         self.pending.choose(metadata);
         // A pending write keeps no metadata.
         let (AnyStore::External(store), false) = (&self.component.store, self.writes_back()) else {
-            return self;
+            return;
         };
-        let Some(store) = store.for_request(metadata, self.consistency) else { return self };
-        Self { for_request: Some(AnyStore::External(store)), request_bytes: size(metadata), ..self }
+        let Some(store) = store.for_request(metadata, self.consistency) else { return };
+        self.for_request = Some(AnyStore::External(store));
+        self.request_bytes = size(metadata);
     }
 
     pub(super) fn cache(&self) -> Option<&(Arc<Cache>, CacheMetrics)> {
@@ -270,13 +275,12 @@ impl StateStore<'_> {
 
     /// Notes the fences in the query, where a name may be repeated, and returns those of the headers.
     pub(super) fn fences_of(&self, x: &Exchange<'_>) -> Result<Vec<Fence>, Fault> {
-        for (name, value) in Query(x.raw_query()).pairs() {
-            self.fences.note(
-                self.host,
-                self.passes_metadata_on(),
-                without_prefix(&name),
-                &value,
-            )?;
+        let query = x.raw_query();
+        if !query.is_empty() {
+            for (name, value) in Query(query).pairs() {
+                let name = without_prefix(&name);
+                self.fences.note(self.host, self.passes_metadata_on(), name, &value)?;
+            }
         }
         header_fences(x.host, &x.parts.headers)
     }
@@ -314,6 +318,9 @@ impl StateStore<'_> {
         &self,
         metadata: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Fault> {
+        if metadata.is_empty() && self.for_request.is_none() {
+            return Ok(metadata);
+        }
         self.pending.choose(&metadata);
         self.note_fences(&metadata)?;
         if self.for_request.is_none() {
@@ -417,21 +424,21 @@ impl StateStore<'_> {
         key: &str,
         data: Bytes,
         content_type: Option<String>,
-        mut write_options: WriteOptions,
+        write_options: WriteOptions,
     ) -> Result<Change, Fault> {
+        let WriteOptions { etag, concurrency, consistency, metadata } = write_options;
         let is_ttl =
             |(name, _): &(&String, &String)| name.eq_ignore_ascii_case(names::TTL_IN_SECONDS);
-        let ttl = match write_options.metadata.iter().find(is_ttl).map(|(_, text)| text) {
+        let ttl = match metadata.iter().find(is_ttl).map(|(_, text)| text) {
             None => self.component.ttl_default_seconds.map_or(Ttl::Never, Ttl::from_seconds),
             Some(text) => lifetime(text)
                 .map_err(|error| malformed(&format!("the lifetime of key {key}: {error}")))?
                 .map_or(Ttl::Never, Ttl::After),
         };
 
-        let consistency = write_options.consistency;
-        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
+        let metadata = self.passed(metadata)?;
         let key = self.physical(key)?;
-        let (etag, concurrency) = write_options.condition();
+        let (etag, concurrency) = condition(etag, concurrency);
         Ok(Change::Set(Set {
             key,
             data,
@@ -445,15 +452,11 @@ impl StateStore<'_> {
     }
 
     /// The change that removes a key.
-    pub(super) fn delete(
-        &self,
-        key: &str,
-        mut write_options: WriteOptions,
-    ) -> Result<Change, Fault> {
-        let consistency = write_options.consistency;
-        let metadata = self.passed(std::mem::take(&mut write_options.metadata))?;
+    pub(super) fn delete(&self, key: &str, write_options: WriteOptions) -> Result<Change, Fault> {
+        let WriteOptions { etag, concurrency, consistency, metadata } = write_options;
+        let metadata = self.passed(metadata)?;
         let key = self.physical(key)?;
-        let (etag, concurrency) = write_options.condition();
+        let (etag, concurrency) = condition(etag, concurrency);
         Ok(Change::Delete(Delete { key, etag, concurrency, consistency, metadata }))
     }
 
@@ -478,14 +481,14 @@ impl StateStore<'_> {
         deadline: Deadline,
     ) -> Result<(), Fault> {
         self.count_uses(changes.iter().map(Change::key), true);
-        fences.extend(self.fences.all());
+        self.fences.add_to(&mut fences);
         if changes.is_empty() && also.is_empty() {
             return Ok(());
         }
         self.check_support(&changes)?;
         let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
         let guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
-        STACK.write(self, Commit { kind, changes, fences, guard, also, deadline }).await
+        STACK.write(self, &mut Commit { kind, changes, fences, guard, also, deadline }).await
     }
 
     /// Refuses a condition or a lifetime that the store would ignore, before a cache can accept it.
@@ -589,10 +592,11 @@ impl StateStore<'_> {
     }
 }
 
-impl WriteOptions {
-    /// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
-    fn condition(self) -> (Option<String>, Concurrency) {
-        let etag = if self.concurrency == Some(Concurrency::LastWrite) { None } else { self.etag };
-        (etag, self.concurrency.unwrap_or_default())
-    }
+/// The etag that the key must have, and the concurrency mode. With last-write concurrency no etag is compared.
+fn condition(
+    etag: Option<String>,
+    concurrency: Option<Concurrency>,
+) -> (Option<String>, Concurrency) {
+    let etag = if concurrency == Some(Concurrency::LastWrite) { None } else { etag };
+    (etag, concurrency.unwrap_or_default())
 }

@@ -62,7 +62,7 @@ impl<'a> Scope<'a> {
             // As in Dapr, the keys of an actor are in the partition `APP||TYPE||ID`.
             let partition = scope.strip_suffix(KEY_SEPARATOR).unwrap_or(&scope);
             let metadata = BTreeMap::from([(PARTITION_KEY.to_owned(), partition.to_owned())]);
-            store = store.with_metadata(&metadata);
+            store.pass_metadata(&metadata);
         }
         store.scope = Some(scope);
         Ok(Self(store))

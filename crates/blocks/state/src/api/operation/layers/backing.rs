@@ -21,8 +21,9 @@ impl Layer for Backing {
         )
     }
 
-    async fn write(&self, store: &StateStore<'_>, commit: Commit) -> Result<(), Fault> {
-        let Commit { kind, mut changes, fences, guard, mut also, deadline } = commit;
+    async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault> {
+        let Commit { kind, ref mut changes, ref fences, ref guard, ref mut also, deadline } =
+            *commit;
         let backend = store.store();
         if kind.name == TRANSACT.name && !backend.is_transactional() {
             let name = &store.component.name;
@@ -37,13 +38,11 @@ impl Layer for Backing {
         let attempts = &OpenAttempts::default();
         let applying = |deadline| {
             let (changes, also) = if once {
-                (std::mem::take(&mut changes), std::mem::take(&mut also))
+                (std::mem::take(changes), std::mem::take(also))
             } else {
                 (changes.clone(), also.clone())
             };
             let is_plain = fences.is_empty() && also.is_empty();
-            let fences = fences.clone();
-            let guard = &guard;
             async move {
                 if let Some(mark) = &store.mark {
                     mark.before_write(deadline).await?;
@@ -51,18 +50,20 @@ impl Layer for Backing {
                 attempts.begin();
 
                 let result = match backend {
-                    AnyStore::Embedded(backend) if !guard.is_empty() => {
-                        let conditions = (fences, guard.clone());
+                    AnyStore::Embedded(backend) => {
                         let joined =
                             store.joined.as_ref().map(|(space, ..)| backend.through(space));
                         let backend = joined.as_ref().unwrap_or(backend);
-                        let applying = backend.apply_guarded(changes, conditions, also, deadline);
-                        Box::pin(applying).await.map(|applied| applied.revision)
+                        let applied =
+                            backend.apply_guarded(changes, (fences, guard), also, deadline).await;
+                        applied.map(|applied| applied.revision)
                     }
                     AnyStore::External(backend) if is_plain && operation != TRANSACT.name => {
                         backend.apply_bulk(changes, deadline).await.map(|()| 0)
                     }
-                    _ => backend.apply_with(changes, fences, also, deadline).await,
+                    AnyStore::External(_) => {
+                        Box::pin(backend.apply_with(changes, fences.clone(), also, deadline)).await
+                    }
                 };
                 attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
                 result

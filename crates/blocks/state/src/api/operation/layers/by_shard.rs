@@ -32,7 +32,7 @@ impl<L: Layer> Layer for ByShard<L> {
     fn write(
         &self,
         store: &StateStore<'_>,
-        commit: Commit,
+        commit: &mut Commit,
     ) -> impl Future<Output = Result<(), Fault>> {
         self.0.write(store, commit)
     }

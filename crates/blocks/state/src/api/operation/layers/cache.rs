@@ -8,7 +8,7 @@ use crate::{
 };
 use outrigger_keyspace::StoreFault;
 use outrigger_server::errors::{Effect, Fault};
-use std::sync::Arc;
+use std::{mem::take, sync::Arc};
 
 pub(in crate::api::operation) struct Cached<L>(pub(super) L);
 
@@ -39,7 +39,7 @@ impl<L: Layer> Layer for Cached<L> {
         read.result(store, found.await)
     }
 
-    async fn write(&self, store: &StateStore<'_>, commit: Commit) -> Result<(), Fault> {
+    async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault> {
         let Some((cache, _)) = store.cache() else { return self.0.write(store, commit).await };
         // A cache accepts writes while its store is down, so it is the flush that asks the store.
         if let Some(mark) = &store.mark {
@@ -49,14 +49,14 @@ impl<L: Layer> Layer for Cached<L> {
             return Box::pin(self.write_through(store, cache, commit)).await;
         }
 
-        if !is_plain(&commit) {
+        if !is_plain(commit) {
             let message = format!(
                 "{} writes back, so it has no transactions, etags, first-write or fences: set its writes to through",
                 store.name()
             );
             return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
         }
-        let written = Box::pin(cache.write_back(commit.changes, commit.deadline)).await;
+        let written = Box::pin(cache.write_back(take(&mut commit.changes), commit.deadline)).await;
         store.written(commit.kind, Ok(written))
     }
 }
@@ -66,16 +66,16 @@ impl<L: Layer> Cached<L> {
         &self,
         store: &StateStore<'_>,
         cache: &Arc<Cache>,
-        commit: Commit,
+        commit: &mut Commit,
     ) -> Result<(), Fault> {
-        let Commit { kind, deadline, .. } = commit;
+        let Commit { kind, deadline, .. } = *commit;
         let keys: Vec<_> = commit.changes.iter().map(|change| change.key().to_owned()).collect();
         // The store may refuse a pending write for ever, so it is replaced, and the flush is what writes through.
-        if is_plain(&commit)
+        if is_plain(commit)
             && cache.has_backlog()
             && cache.pending(&keys).await.is_ok_and(|all| all.iter().any(Option::is_some))
         {
-            store.written(kind, Ok(cache.write_back(commit.changes, deadline).await))?;
+            store.written(kind, Ok(cache.write_back(take(&mut commit.changes), deadline).await))?;
             let flushed = cache.write_through(keys, deadline).await;
             let flushed = flushed
                 .map_err(|_| StoreFault::Unknown("the write waits in the cache".to_owned()).into());

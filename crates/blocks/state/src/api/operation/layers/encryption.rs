@@ -15,20 +15,32 @@ pub(in crate::api::operation) struct Encrypted<L>(pub(super) L);
 
 impl<L: Layer> Layer for Encrypted<L> {
     async fn read(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault> {
-        let items = self.0.read(store, read).await?;
-        let decrypt = |(item, physical): (Result<_, Fault>, &String)| {
-            store.decrypt(read.single.unwrap_or_else(|| store.logical_key(physical)), item?)
-        };
-        Ok(items.into_iter().zip(read.keys).map(decrypt).collect())
+        let mut items = self.0.read(store, read).await?;
+        items.truncate(read.keys.len());
+        for (result, physical) in items.iter_mut().zip(read.keys) {
+            if let Ok(stored) = result
+                && stored.as_ref().is_some_and(|item| store.may_be_encrypted(item))
+            {
+                let key = read.single.unwrap_or_else(|| store.logical_key(physical));
+                *result = store.decrypt(key, stored.take());
+            }
+        }
+        Ok(items)
     }
 
-    async fn write(&self, store: &StateStore<'_>, mut commit: Commit) -> Result<(), Fault> {
+    async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault> {
         store.encrypt(commit.kind, &mut commit.changes)?;
         self.0.write(store, commit).await
     }
 }
 
 impl StateStore<'_> {
+    /// Unless this holds, [`Self::decrypt`] returns `item` as it is.
+    fn may_be_encrypted(&self, item: &Item) -> bool {
+        self.mark.is_some()
+            || self.component.encryption.is_encrypted(&item.data, item.content_type.as_deref())
+    }
+
     pub(in crate::api) fn decrypt(
         &self,
         key: &str,

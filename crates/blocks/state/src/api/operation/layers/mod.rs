@@ -37,7 +37,8 @@ pub(super) const STACK: Encrypted<Stored> = Encrypted(STORED);
 pub(super) trait Layer {
     async fn read(&self, store: &StateStore<'_>, read: Read<'_>) -> Result<Items, Fault>;
 
-    async fn write(&self, store: &StateStore<'_>, commit: Commit) -> Result<(), Fault>;
+    /// May take the contents of `commit`. It is borrowed, so that the future of each layer does not hold a copy.
+    async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault>;
 }
 
 /// The result for each key of a read, in their order.

@@ -35,7 +35,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
         }
     }
 
-    async fn write(&self, store: &StateStore<'_>, mut commit: Commit) -> Result<(), Fault> {
+    async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault> {
         loop {
             let again = store.pending.waits().then(|| Box::new(commit.clone()));
             if store.pending.matters(store.host) {
@@ -48,7 +48,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
             let is_marked = fault.code() == codes::STATE_PENDING.code
                 && !store.receipt.get().is_some_and(Receipt::is_taken);
             match again {
-                Some(again) if is_marked && !fault.is_uncertain_conflict() => commit = *again,
+                Some(again) if is_marked && !fault.is_uncertain_conflict() => *commit = *again,
                 _ => return Err(fault),
             }
         }
