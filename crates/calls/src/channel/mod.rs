@@ -58,6 +58,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use unanswered::{Unanswered, UnansweredHook};
 use watched::Watched;
 
+/// Parsed once, since every call looks for it.
+static TRACE: http::HeaderName = http::HeaderName::from_static(header::TRACE);
+
 /// Where an app listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppTarget {
@@ -367,7 +370,7 @@ impl AppChannel {
     ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
         Box::pin(async move {
             strip_hop_by_hop(request.headers_mut());
-            self.exchange(&mut Outgoing::new(request).await, timeouts).await
+            self.exchange(&mut Outgoing::new(request), timeouts).await
         })
     }
 
@@ -425,7 +428,7 @@ impl AppChannel {
         due: Deadline,
     ) -> Result<Response<Body>, CallError> {
         strip_hop_by_hop(request.headers_mut());
-        let mut request = Outgoing::new(request).await;
+        let mut request = Outgoing::new(request);
         self.add_headers(&mut request);
         self.pool().exchange(&mut request, Timeouts::until(due).end_by(due), None).await
     }
@@ -440,7 +443,7 @@ impl AppChannel {
         request: Request<Body>,
         deadline: Deadline,
     ) -> Result<Response<Body>, CallError> {
-        let mut request = Outgoing::new(request).await;
+        let mut request = Outgoing::new(request);
         self.add_headers(&mut request);
         self.pool().exchange(&mut request, Timeouts::until(deadline), None).await
     }
@@ -557,7 +560,7 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
-        let trace = request.head.headers.get(header::TRACE).cloned();
+        let trace = request.head.headers.get(&TRACE).cloned();
         let watched = self.begin_watch(&request.head.headers);
         let unanswered =
             Unanswered::begin(self.unanswered_hook.get(), trace.as_ref(), &*self.world);
@@ -638,6 +641,19 @@ impl AppChannel {
             return result;
         };
 
+        // Boxed, to keep the future small for the runtime's own apps.
+        Box::pin(self.exchange_with_peer(peer, direct, &pool, request, timeouts, permit)).await
+    }
+
+    async fn exchange_with_peer(
+        &self,
+        peer: &PeerApp,
+        direct: Option<&DirectRoute>,
+        pool: &Arc<Pool>,
+        request: &mut Outgoing,
+        timeouts: Timeouts,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Response<Body>, CallError> {
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = Spare::of(request, &peer.retry_memory);
         // An instance that refuses a call for its requirements may still take all others.
@@ -686,7 +702,7 @@ impl AppChannel {
     ) -> Result<AppDescription, CallError> {
         let mut request = Request::new(body::empty());
         *request.uri_mut() = http::Uri::from_static("/");
-        let mut request = Outgoing::new(request).await;
+        let mut request = Outgoing::new(request);
         request.info = Some(Arc::new(CallInfo::describe(caller)));
 
         let response = self.exchange(&mut request, Timeouts::until(deadline)).await?;

@@ -30,7 +30,7 @@ impl Directory {
         }
 
         let app = AppName::from_address(&name, namespace);
-        if app.namespace().contains('.') {
+        if app.namespace().bytes().any(|byte| byte == b'.') {
             let reason = "an app id has at most one '.', in front of its namespace";
             return Err(CallError::BadTarget { target: address.to_owned(), reason });
         }
@@ -121,7 +121,7 @@ impl Directory {
             return target;
         }
 
-        let settled = resolved.settled(deadline).await;
+        let settled = Box::pin(resolved.settled(deadline)).await;
         match (self.resolve(address, namespace), settled) {
             (Err(CallError::NotFound { .. }), Err(unknown)) => Err(unknown),
             (found, _) => found,
@@ -186,6 +186,11 @@ impl<'a> ParsedAddress<'a> {
     /// Parses an address from a path or header. It may be percent-encoded, and path normalisation may have merged the
     /// slashes of a URL.
     fn parse(text: &'a str) -> Result<Self, CallError> {
+        let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        if !text.is_empty() && text.bytes().all(plain) {
+            return Ok(Self::Name(Cow::Borrowed(text)));
+        }
+
         let bad = |reason| CallError::BadTarget { target: text.to_owned(), reason };
         let decoded =
             percent_decode_str(text).decode_utf8().map_err(|_| bad("it is not valid UTF-8"))?;
@@ -207,7 +212,6 @@ impl<'a> ParsedAddress<'a> {
             return Err(bad("it is empty"));
         }
 
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !decoded.bytes().all(plain) {
             return Err(bad("a name has letters, digits, '-', '_' and at most one '.'"));
         }
@@ -224,10 +228,13 @@ fn strip_prefix_ignoring_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str
 /// a URL with slashes of its own. The method path keeps its percent-encoding and has no leading slash.
 #[must_use]
 pub fn split_invocation(rest: &str) -> Option<(&str, &str)> {
-    let (target, method) = match rest.split_once("/method/") {
-        Some(parts) => parts,
-        None => (rest.strip_suffix("/method")?, ""),
-    };
+    const SEPARATOR: &[u8] = b"/method/";
+    // For a short path, this is much cheaper than preparing a search.
+    let (target, method) =
+        match rest.as_bytes().windows(SEPARATOR.len()).position(|window| window == SEPARATOR) {
+            Some(start) => (&rest[..start], &rest[start + SEPARATOR.len()..]),
+            None => (rest.strip_suffix("/method")?, ""),
+        };
     (!target.is_empty()).then_some((target, method))
 }
 

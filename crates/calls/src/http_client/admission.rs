@@ -48,6 +48,16 @@ impl Admission {
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
             return Ok(permit);
         }
+        // Boxed, to keep the future small for calls that need not wait, which are most.
+        Box::pin(self.wait(world, timeouts, target)).await
+    }
+
+    async fn wait(
+        &self,
+        world: &dyn World,
+        timeouts: Timeouts,
+        target: &str,
+    ) -> Result<Permit, CallError> {
         let target = || target.to_owned();
         let waiting = self.waiting.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&self.waiting);

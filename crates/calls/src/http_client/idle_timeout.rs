@@ -40,6 +40,8 @@ impl IdleTimeout {
     }
 
     fn new(limit: Option<Duration>, deadline: Option<Deadline>) -> Self {
+        // An endless limit needs no timer.
+        let limit = limit.filter(|limit| *limit != Duration::MAX);
         Self { limit, deadline, seen: None, timer: LazyTimer::default() }
     }
 
@@ -50,6 +52,10 @@ impl IdleTimeout {
         moved: u64,
         cx: &mut Context<'_>,
     ) -> Poll<TimedOut> {
+        if self.limit.is_none() && self.deadline.is_none() {
+            return Poll::Pending;
+        }
+
         let since = match self.seen {
             Some((before, since)) if before == moved => since,
             _ => self.seen.insert((moved, world.mono())).1,

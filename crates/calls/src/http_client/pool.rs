@@ -226,6 +226,15 @@ impl Pool {
         }
 
         // Boxed: a TLS handshake is large and rare, and would otherwise enlarge every call's future.
+        Box::pin(self.new_connection(fresh, timeouts, permit)).await
+    }
+
+    async fn new_connection(
+        self: &Arc<Self>,
+        fresh: bool,
+        timeouts: Timeouts,
+        permit: Option<Permit>,
+    ) -> Result<Connection, CallError> {
         let connecting = Box::pin(self.connect(fresh));
         let connect_deadline = timeouts.connect.map(|most| Deadline::after(&*self.world, most));
         let connected = match timeouts.ends(&*self.world).into_iter().chain(connect_deadline).min()

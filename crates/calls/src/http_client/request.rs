@@ -18,7 +18,7 @@ use outrigger_kernel::{Deadline, World, within};
 use std::{
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
 };
 
 /// The largest request body that is kept in memory so that it can be sent again.
@@ -62,9 +62,15 @@ pub(crate) enum Upload {
 }
 
 impl Outgoing {
-    pub(crate) async fn new(request: Request<Body>) -> Self {
+    pub(crate) fn new(request: Request<Body>) -> Self {
         let (head, body) = request.into_parts();
-        Self { head, upload: Upload::of(body).await, budget: None, info: None }
+        Self { head, upload: Upload::of(body), budget: None, info: None }
+    }
+
+    /// Moves the request out, and leaves one without a body.
+    pub(crate) fn take(&mut self) -> Self {
+        let (head, ()) = Request::new(()).into_parts();
+        std::mem::replace(self, Self { head, upload: Upload::Gone, budget: None, info: None })
     }
 
     pub(crate) fn headers_mut(&mut self) -> &mut HeaderMap {
@@ -105,7 +111,7 @@ impl Outgoing {
 
 impl Upload {
     /// Polls the body once, to see whether all of it is available already, as it is for most small requests.
-    async fn of(mut body: Body) -> Self {
+    fn of(mut body: Body) -> Self {
         if body.is_end_stream() {
             return Self::Empty;
         }
@@ -113,16 +119,11 @@ impl Upload {
             return Self::Stream { first: None, rest: body };
         }
 
-        let peeked = std::future::poll_fn(|cx| {
-            Poll::Ready(match Pin::new(&mut body).poll_frame(cx) {
-                Poll::Ready(frame) => Some(frame),
-                Poll::Pending => None,
-            })
-        });
-        match peeked.await {
-            None => Self::Stream { first: None, rest: body },
-            Some(None) => Self::Empty,
-            Some(Some(frame)) => match frame.map(Frame::into_data) {
+        // Without a waker, since whoever sends a stream polls it again.
+        match Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => Self::Stream { first: None, rest: body },
+            Poll::Ready(None) => Self::Empty,
+            Poll::Ready(Some(frame)) => match frame.map(Frame::into_data) {
                 Ok(Ok(data)) if !body.is_end_stream() => {
                     Self::Stream { first: Some(data), rest: body }
                 }
@@ -205,6 +206,11 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(|name| *name == TE || is_hop_by_hop(name)) {
         return;
     }
+    if only_keep_alive(headers) {
+        headers.remove(CONNECTION);
+        return;
+    }
+
     strip_named_by_connection(headers);
     if let Some(te) = headers.remove(TE)
         && names(&te).any(|coding| coding.eq_ignore_ascii_case("trailers"))
@@ -221,6 +227,13 @@ pub fn remove_headers(headers: &mut HeaderMap, is_removed: impl Fn(&HeaderName) 
     for name in removed.collect::<Vec<_>>().into_iter().chain([first]) {
         headers.remove(name);
     }
+}
+
+/// Whether the only hop-by-hop header is `Connection: keep-alive`, which many servers and clients put into each message.
+fn only_keep_alive(headers: &HeaderMap) -> bool {
+    headers.iter().all(|(name, value)| {
+        if name == CONNECTION { value == "keep-alive" } else { name != TE && !is_hop_by_hop(name) }
+    })
 }
 
 fn strip_named_by_connection(headers: &mut HeaderMap) {
@@ -305,6 +318,20 @@ mod tests {
             ("authorization", "kept"),
         ]);
         assert_eq!(headers, expected);
+    }
+
+    #[test]
+    fn the_usual_keep_alive_hides_no_other_hop_by_hop_header() {
+        for other in [
+            ("connection", "x-one"),
+            ("upgrade", "h2c"),
+            ("te", "gzip"),
+            ("connection", "keep-alive"),
+        ] {
+            let mut headers = header_map(&[("connection", "keep-alive"), other, ("x-two", "2")]);
+            strip_hop_by_hop(&mut headers);
+            assert_eq!(headers, header_map(&[("x-two", "2")]), "{other:?}");
+        }
     }
 
     #[test]

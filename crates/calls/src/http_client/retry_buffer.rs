@@ -214,7 +214,7 @@ mod tests {
     /// The spare of a request whose body of `bytes` has been sent.
     async fn sent(bytes: usize, memory: &RetryMemory) -> Spare {
         let frames = [Bytes::new(), vec![0; bytes].into()].map(Frame::data);
-        let mut request = Outgoing::new(Request::new(pieces(frames))).await;
+        let mut request = Outgoing::new(Request::new(pieces(frames)));
         let spare = Spare::of(&mut request, memory);
         assert_eq!(read(&mut request, 9).await.concat().len(), bytes);
         spare
@@ -229,7 +229,7 @@ mod tests {
         for frames in 0..=5 {
             let data = ["a", "b", "c"].map(|text| Frame::data(Bytes::from(text)));
             let all = data.into_iter().chain([Frame::trailers(header_map(&[("sum", "3")]))]);
-            let mut request = Outgoing::new(Request::new(pieces(all))).await;
+            let mut request = Outgoing::new(Request::new(pieces(all)));
             for _ in 0..2 {
                 let spare = Spare::of(&mut request, &RetryMemory::default());
                 read(&mut request, frames).await;

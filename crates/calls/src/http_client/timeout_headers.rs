@@ -61,7 +61,6 @@ pub(crate) fn remove_timeout_headers(headers: &mut HeaderMap) -> bool {
 impl Outgoing {
     /// Tells the callee how much time it has, at the moment of sending.
     pub(crate) fn write_time_left(&mut self, timeouts: Timeouts, world: &dyn World) {
-        let now = world.mono();
         let headers = &mut self.head.headers;
         let mut grpc_deadline = self.budget;
         if let Some(wait) = timeouts.announced_wait() {
@@ -70,6 +69,7 @@ impl Outgoing {
                 grpc_deadline =
                     Some(self.budget.map_or(of_attempt, |budget| budget.earliest(of_attempt)));
             } else {
+                let now = world.mono();
                 let named = named_deadline(headers, now);
                 let left = named.map_or(wait, |deadline| deadline.remaining(now).min(wait));
                 let left_ms = whole_millis(left);
@@ -78,7 +78,7 @@ impl Outgoing {
         }
 
         if let Some(deadline) = grpc_deadline {
-            headers.insert(GRPC_TIMEOUT, format_timeout(deadline.remaining(now)));
+            headers.insert(GRPC_TIMEOUT, format_timeout(deadline.remaining(world.mono())));
         }
     }
 }

@@ -107,8 +107,8 @@ impl Invoker {
     /// Sends a request, with the retries that `terms` allow. Returns the last response, whatever its status.
     pub(crate) async fn send(
         &self,
-        mut request: Outgoing,
-        terms: Terms<'_>,
+        request: &mut Outgoing,
+        terms: &Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
         let instances = match terms.target {
             Target::App(instances) => Arc::clone(instances),
@@ -126,14 +126,15 @@ impl Invoker {
 
         if let Some(policy) = terms.policy {
             // Boxed, to keep the future small for calls without a policy, which are most.
-            return Box::pin(self.send_with_policy(policy, request, terms, &instances)).await;
+            return Box::pin(self.send_with_policy(policy, request.take(), *terms, &instances))
+                .await;
         }
         if let Some(deadline) = terms.header_deadline {
             let attempt = Attempt { deadline, ..Attempt::default() };
             let context = CallContext::until(deadline);
-            policy::write_context(&mut request, terms.target, &attempt, &context, self.world());
+            policy::write_context(request, terms.target, &attempt, &context, self.world());
         }
-        self.attempt(&mut request, &terms, &instances, None).await
+        self.attempt(request, terms, &instances, None).await
     }
 
     /// Makes the attempts that a policy allows.
@@ -259,7 +260,7 @@ impl Invoker {
         let found;
         let instances = match external {
             Some(external) if instances.channels().is_empty() => {
-                found = external.found(terms.timeouts).await?;
+                found = Box::pin(external.found(terms.timeouts)).await?;
                 &found
             }
             _ => instances,
@@ -273,7 +274,14 @@ impl Invoker {
             {
                 let tls = endpoint.tls.as_ref();
                 let hop = FirstHop { base: &endpoint.base, tls, instances, preferred: first };
-                self.outbound.send_following(Redirects::AnyHost, hop, request, terms.timeouts).await
+                // Boxed, to keep the future small for calls of apps.
+                Box::pin(self.outbound.send_following(
+                    Redirects::AnyHost,
+                    hop,
+                    request,
+                    terms.timeouts,
+                ))
+                .await
             }
             _ => any_instance(instances, request, terms.timeouts, first).await,
         };

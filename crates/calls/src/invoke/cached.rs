@@ -51,7 +51,7 @@ impl Invoker {
         &self,
         cache: &HttpCache,
         policy: &CallPolicy,
-        request: Outgoing,
+        mut request: Outgoing,
         terms: Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
         let world = self.world();
@@ -70,7 +70,7 @@ impl Invoker {
             None | Some(Lookup::Bypass) => {
                 policy.report_decision(reason::CACHE_BYPASS);
                 let writes = state.writes(terms.target, &request);
-                let mut response = self.send(request, terms).await?;
+                let mut response = self.send(&mut request, &terms).await?;
                 if !is_plain {
                     let head = RequestHead { method: &method, ..cache_request.head() };
                     state.cache.after(&head, response.status(), world.mono());
@@ -115,7 +115,7 @@ impl Invoker {
         &self,
         state: &Arc<CacheState>,
         policy: &CallPolicy,
-        request: Outgoing,
+        mut request: Outgoing,
         cache_request: CacheRequest,
         terms: Terms<'_>,
     ) -> Result<Response<Body>, CallError> {
@@ -183,7 +183,7 @@ impl Invoker {
                     response.filter(|response| !(terms.is_sent_once && is_redirected(response)));
                 let mut response = match response {
                     Some(response) => response,
-                    None => self.send(request, terms).await?,
+                    None => self.send(&mut request, &terms).await?,
                 };
                 add_cache_status(&mut response, "fwd=miss; stored=?0");
                 Ok(response)
@@ -288,7 +288,7 @@ impl Invoker {
             headers.insert(name, value);
         }
 
-        let result = self.send(request, terms).await;
+        let result = self.send(&mut request, &terms).await;
         let failed = match &result {
             Ok(response) => response.status().is_server_error(),
             Err(error) => error.is_failure(),

@@ -37,6 +37,7 @@ use crate::{
     strip_hop_by_hop,
 };
 use attempts::Terms;
+use futures_util::future::Either;
 use http::{
     HeaderMap, Method, Response, StatusCode, Uri,
     uri::{Parts, PathAndQuery},
@@ -119,6 +120,7 @@ impl Invoker {
     ///
     /// # Errors
     /// [`CallError`] when there is no response.
+    #[inline]
     pub fn invoke(
         &self,
         call: Invocation<'_>,
@@ -126,23 +128,26 @@ impl Invoker {
         self.call(CallKind::Http, call)
     }
 
-    async fn call(
+    /// Not an `async fn`, which would hold `call` once more, and copy the future that it awaits.
+    #[inline]
+    fn call(
         &self,
         kind: CallKind,
         call: Invocation<'_>,
-    ) -> Result<Response<Body>, CallError> {
+    ) -> impl Future<Output = Result<Response<Body>, CallError>> {
         if let Some(policy) = call.policy
             && let Some(fallback) = policy.options().fallback.as_deref()
             && fallback.covers(kind, &call.method, call.path, &call.headers)
             && !call.headers.contains_key(marks::UPGRADE)
         {
             // Boxed, to keep the future small for calls without a fallback, which are most.
-            return Box::pin(self.with_fallback(policy, fallback, kind, call)).await;
+            return Either::Left(Box::pin(self.with_fallback(policy, fallback, kind, call)));
         }
-        self.call_target(kind, call).await
+        Either::Right(self.call_target(kind, call))
     }
 
     /// Makes a call without its fallback.
+    #[inline]
     pub(crate) async fn call_target(
         &self,
         kind: CallKind,
@@ -164,7 +169,7 @@ impl Invoker {
         }
 
         let info = needs_call_info(&call).then(|| CallInfo::from_access_query(&terms.access));
-        let mut request = Outgoing::new(prepare(call)?).await;
+        let mut request = Outgoing::new(prepare(call)?);
         request.info = info;
         if let Some(filter) = owed_filter {
             request.head.extensions.insert(filter);
@@ -181,7 +186,7 @@ impl Invoker {
         {
             Box::pin(self.through_cache(cache, policy, request, terms)).await?
         } else {
-            self.send(request, terms).await?
+            self.send(&mut request, &terms).await?
         };
         strip_hop_by_hop(response.headers_mut());
         if !is_http {

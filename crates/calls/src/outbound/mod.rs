@@ -108,7 +108,7 @@ impl OutboundClient {
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
             strip_hop_by_hop(request.headers_mut());
-            let mut outgoing = Outgoing::new(request).await;
+            let mut outgoing = Outgoing::new(request);
             Target::Url(base.clone()).address(&mut outgoing)?;
 
             let service = self.shared(base, tls);

@@ -86,7 +86,7 @@ impl DirectRoute {
             let uri = Uri::try_from(format!("{}{name}", Self::PROBE_PATH));
             *request.uri_mut() = uri?;
 
-            let mut request = Outgoing::new(request).await;
+            let mut request = Outgoing::new(request);
             let pool = self.pool();
             let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
                 Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),

@@ -91,6 +91,12 @@ fn renamed_saga(is_certain: bool) -> Case {
     saga(SagaFinding::Renamed { former: text(), name: text(), hazard: text(), is_certain })
 }
 
+/// An outbox with events keeps its component, and loses the broker `bus`.
+fn without_broker() -> Case {
+    let idle_outbox = Some(IdleOutbox { name: "old".to_owned(), broker: "bus".to_owned() });
+    Case::removal(OUTBOX, DUE).wanting("old", Record { idle_outbox, ..record(&[]) })
+}
+
 fn with_actors() -> Case {
     let case = Case::default().having("old", record(&[]));
     case.with(|case| case.before.actor_store = Some("old".to_owned()))
@@ -119,10 +125,8 @@ fn examples(row: &str) -> Vec<Case> {
         ]
     } else if begins("It has work, and you take the app out") {
         let removal = || Case::removal(OUTBOX, DUE);
-        let idle_outbox = Some(IdleOutbox { name: "old".to_owned(), broker: "bus".to_owned() });
-        let without_broker = removal().wanting("old", Record { idle_outbox, ..record(&[]) });
         vec![
-            without_broker.with(|case| case.wanted.withdrawn.extend(["bus".to_owned()])),
+            without_broker().with(|case| case.wanted.withdrawn.extend(["bus".to_owned()])),
             removal().with(|it| it.wanted.withdrawn.extend(["old".to_owned()])),
             removal().with(|it| it.wanted.withdrawn_adoptions.extend(["old".to_owned()])),
         ]
@@ -134,8 +138,7 @@ fn examples(row: &str) -> Vec<Case> {
     } else if begins("It may have work, and its database") {
         vec![Case::removal(OUTBOX, Work::Unreachable)]
     } else if begins("Its outbox has events, and loses its broker") {
-        let idle_outbox = Some(IdleOutbox { name: "old".to_owned(), broker: "bus".to_owned() });
-        vec![Case::removal(OUTBOX, DUE).wanting("old", Record { idle_outbox, ..record(&[]) })]
+        vec![without_broker()]
     } else if begins("Its outbox may have events") {
         let removal = Case::removal(Content::Outbox(database("one")), Work::Unseen);
         vec![heir(removal.clone(), Content::Outbox(database("two"))), removal.running()]

@@ -20,9 +20,14 @@ pub(super) struct Call {
 /// Lists a call of `path` at `address` until the result is dropped.
 pub(super) fn track(host: &Host, address: &str, path: &str, since: Wall) -> Tracked<Call> {
     // A URL may hold a secret.
-    let (callee, path) = if address.contains([':', '%']) { ("a URL", "") } else { (address, path) };
+    let (callee, path) = if is_url(address) { ("a URL", "") } else { (address, path) };
     let name = [callee, "\n", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]].concat();
     calls(host).add(Call { name, since })
+}
+
+/// Whether `address` is no name of an app or an endpoint. A URL may be percent-encoded.
+pub(super) fn is_url(address: &str) -> bool {
+    address.bytes().any(|byte| matches!(byte, b':' | b'%'))
 }
 
 fn calls(host: &Host) -> &Tracker<Call> {

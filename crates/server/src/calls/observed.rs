@@ -103,7 +103,7 @@ impl<'a> ObservedCall<'a> {
         let is_outside = !matches!(callee.target, Target::App(_));
         let location = is_outside.then_some(target.1);
         let observation =
-            Observation { target, attempts, call, location, ..self.observation(outcome) };
+            Observation { attempts, call, location, ..self.observation_of(target, outcome) };
         let open = match response {
             Some(response) if matches!(outcome, Outcome::Ok) && ObservedBody::decides(response) => {
                 ObservedBody::wrap(
@@ -127,12 +127,21 @@ impl<'a> ObservedCall<'a> {
     }
 
     fn observation<'o>(&'o self, outcome: Outcome<'o>) -> Observation<'o> {
-        let Self { host, trace, address, method, path, .. } = *self;
-        let target = match address.split_once('.') {
-            _ if address.contains([':', '%']) => ("", "url"),
+        let target = match self.address.split_once('.') {
+            _ if hanging::is_url(self.address) => ("", "url"),
             Some((id, namespace)) => (namespace_label(namespace), id),
-            None => (namespace_label(&host.namespace), address),
+            None => (namespace_label(&self.host.namespace), self.address),
         };
+        self.observation_of(target, outcome)
+    }
+
+    /// `target` is the namespace and the name of the callee.
+    fn observation_of<'o>(
+        &'o self,
+        target: (&'o str, &'o str),
+        outcome: Outcome<'o>,
+    ) -> Observation<'o> {
+        let Self { host, trace, method, path, .. } = *self;
         Observation {
             method,
             operation: path,

@@ -121,7 +121,7 @@ async fn find(host: &Host, address: &str, deadline: Deadline) -> Result<Target, 
         && host.directory.resolve(address, &host.namespace).is_err()
     {
         let start_deadline = deadline.earliest(Deadline::after(&*host.world, START_WAIT));
-        within(&*host.world, start_deadline, started).await.unwrap_or_default();
+        Box::pin(within(&*host.world, start_deadline, started)).await.unwrap_or_default();
     }
     host.directory.find(address, &host.namespace, deadline).await
 }

@@ -18,8 +18,9 @@ use proptest::{
     collection::vec,
     prelude::*,
     sample::{Index, select},
+    test_runner::TestRunner,
 };
-use std::future::poll_fn;
+use std::{cell::Cell, future::poll_fn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
 #[derive(Debug, Default, PartialEq)]
@@ -157,16 +158,34 @@ fn responses() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases * 8, ..ProptestConfig::default() })]
-
-    #[test]
-    fn a_response_is_read_as_hyper_reads_it(wire in responses(), piece in 1..200_usize, is_for_head in prop::bool::weighted(0.1)) {
-        let shown = wire.escape_ascii();
-        let read = ours(&wire, piece, is_for_head).ok();
-        prop_assert_eq!(&read, &ours(&wire, wire.len(), is_for_head).ok(), "in pieces: {}", shown);
-        prop_assert_eq!(read, hypers(&wire, is_for_head), "{}", shown);
-    }
+/// `PROPTEST_CASES=100000` makes it a fuzzer.
+#[test]
+fn a_response_is_read_as_hyper_reads_it() {
+    let config = ProptestConfig::default();
+    let cases = config.cases * 8;
+    let accepted = Cell::new(0);
+    let inputs = (responses(), 1..200_usize, prop::bool::weighted(0.1));
+    let compared = TestRunner::new(ProptestConfig { cases, ..config }).run(
+        &inputs,
+        |(wire, piece, is_for_head)| {
+            let shown = wire.escape_ascii();
+            let read = ours(&wire, piece, is_for_head).ok();
+            accepted.set(accepted.get() + u32::from(read.is_some()));
+            prop_assert_eq!(
+                &read,
+                &ours(&wire, wire.len(), is_for_head).ok(),
+                "in pieces: {}",
+                shown
+            );
+            prop_assert_eq!(read, hypers(&wire, is_for_head), "{}", shown);
+            Ok(())
+        },
+    );
+    compared.unwrap();
+    assert!(
+        (cases / 5..cases * 4 / 5).contains(&accepted.get()),
+        "{accepted:?} of {cases} were valid"
+    );
 }
 
 #[test]

@@ -254,7 +254,7 @@ fn is_harmless(name: &HeaderName) -> bool {
 async fn no_redirect_leads_from_tls_to_plain_text() {
     let from = Base::parse("https://a.test").unwrap();
     for (location, is_followed) in [("https://a.test/b", true), ("http://a.test/b", false)] {
-        let mut request = Outgoing::new(http::Request::new(body::empty())).await;
+        let mut request = Outgoing::new(http::Request::new(body::empty()));
         let sent = Spare::of(&mut request, &Default::default());
         let response = Response::builder().status(307).header(LOCATION, location);
         let next =
