@@ -70,8 +70,8 @@ impl Framing {
                 self.says_keep_alive |= option.eq_ignore_ascii_case(b"keep-alive");
             }
         } else if name == header::TRANSFER_ENCODING {
-            self.is_chunked =
-                items().next_back().map(|coding| coding.eq_ignore_ascii_case(b"chunked"));
+            let last = items().next_back().unwrap_or_default();
+            self.is_chunked = Some(value.is_ascii() && last.eq_ignore_ascii_case(b"chunked"));
         }
     }
 

@@ -165,9 +165,8 @@ fn a_response_is_read_as_hyper_reads_it() {
     let cases = config.cases * 8;
     let accepted = Cell::new(0);
     let inputs = (responses(), 1..200_usize, prop::bool::weighted(0.1));
-    let compared = TestRunner::new(ProptestConfig { cases, ..config }).run(
-        &inputs,
-        |(wire, piece, is_for_head)| {
+    let compared = TestRunner::new(ProptestConfig { cases, failure_persistence: None, ..config })
+        .run(&inputs, |(wire, piece, is_for_head)| {
             let shown = wire.escape_ascii();
             let read = ours(&wire, piece, is_for_head).ok();
             accepted.set(accepted.get() + u32::from(read.is_some()));
@@ -179,8 +178,7 @@ fn a_response_is_read_as_hyper_reads_it() {
             );
             prop_assert_eq!(read, hypers(&wire, is_for_head), "{}", shown);
             Ok(())
-        },
-    );
+        });
     compared.unwrap();
     assert!(
         (cases / 5..cases * 4 / 5).contains(&accepted.get()),
