@@ -62,7 +62,7 @@ pub(super) fn with_trace<I: Iterator<Item = (HeaderName, HeaderValue)>>(
     Some(list)
 }
 
-pub(super) fn to_headers<'a>(headers: impl IntoIterator<Item = &'a Header>) -> HeaderMap {
+pub(super) fn to_headers(headers: &[Header]) -> HeaderMap {
     let mut map = HeaderMap::new();
     for Header { name, value } in headers {
         if let (Ok(name), Ok(value)) =

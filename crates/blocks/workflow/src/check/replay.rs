@@ -177,6 +177,6 @@ impl Replay<'_> {
             propagated_history: self.ancestry.clone(),
             ..TurnRequest::default()
         };
-        Task { request, past: recording.first(cut.events) }
+        Task { request, past: recording.first(cut.events).into() }
     }
 }

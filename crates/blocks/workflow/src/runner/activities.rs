@@ -83,16 +83,24 @@ impl Runner {
         let is_known =
             |number: &i32| pending.contains(number) && !Bug::RepeatFinishedActivity.is_planted();
         let mut taken: Numbers = finished.filter(is_known).collect();
+        record.claims.retain_mut(|claim| {
+            claim.activities.retain(|number| pending.contains(number));
+            !claim.activities.is_empty()
+        });
+        // As after each step of a workflow that runs one activity at a time.
+        if record.claims.is_empty() {
+            return taken;
+        }
+
         let session = hub.ownership.session();
         let running = hub.activities.in_flight(id, &record.run);
         for claim in &mut record.claims {
-            claim.activities.retain(|number| pending.contains(number));
             let mut lost = Vec::new();
             if Some(&claim.session) == session.as_ref() {
                 let is_over =
                     |number: &mut i32| !running.contains(number) && !taken.contains(number);
                 lost.extend(claim.activities.extract_if(.., is_over));
-            } else if !claim.activities.is_empty() && self.is_lost(claim) {
+            } else if self.is_lost(claim) {
                 lost.append(&mut claim.activities);
                 // That process may have stored results before it left.
                 commit.has_read_inbox = true;

@@ -104,7 +104,7 @@ fn pause_for(
     if hub.extension().is_some() || !hub.documents.options_of(&record.name)?.pauses_on_error {
         return None;
     }
-    let events = task.request.new_events.iter().chain(&task.past);
+    let events = task.request.new_events.iter().chain(task.past.iter());
     pause::reason(events, error).map(|why| Refusal::Stall(StalledReason::PatchMismatch, why))
 }
 
@@ -141,7 +141,7 @@ async fn replay(
     let new_events = vec![turn_started(hub.now_us()).encode_to_vec().into()];
     let task = Task {
         request: TurnRequest { new_events, ..task.request.clone() },
-        past: task.past[..check.events].to_vec(),
+        past: task.past[..check.events].to_vec().into(),
     };
     let sent = hub.workers.send_turn(ticket, &task, Recipient::Only(worker)).await;
     let response = response_to(&mut sent.ok_or(Disconnect::Gone)?).await?;

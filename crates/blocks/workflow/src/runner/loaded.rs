@@ -12,7 +12,10 @@ use outrigger_keyspace::{Stamp, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::Row;
 use prost::Message as _;
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 /// An instance in memory.
 pub(super) struct Loaded {
@@ -30,8 +33,8 @@ pub(super) struct Loaded {
 pub(super) struct Events {
     /// The initial events, until the first turn.
     pub(super) start: Vec<HistoryEvent>,
-    /// The history, encoded.
-    pub(super) past: Vec<Bytes>,
+    /// The history, encoded. A turn shares it, since a copy would cost more with each step of the workflow.
+    pub(super) past: Arc<Vec<Bytes>>,
     /// The activities of this app that have no result yet, by number.
     pub(super) scheduled: BTreeMap<i32, ScheduledActivity>,
     /// The size of `start` and `past`.
@@ -64,7 +67,7 @@ impl Events {
                 ScheduledActivity { name: task.name.clone(), at: self.past.len(), bytes };
             self.scheduled.insert(event.event_id, scheduled);
         }
-        self.past.push(encoded);
+        Arc::make_mut(&mut self.past).push(encoded);
     }
 }
 

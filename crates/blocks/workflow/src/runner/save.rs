@@ -178,7 +178,7 @@ impl Runner {
             && let Some(events) = &loaded.events
         {
             let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
-            for event in &events.past {
+            for event in events.past.iter() {
                 if let Some((origin, child)) = family::requested_by(keys, run, &decoded(event)?)
                     && family::find(&*snapshot, &origin, &child).await?.is_some()
                 {

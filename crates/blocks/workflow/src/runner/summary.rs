@@ -15,7 +15,7 @@ impl Runner {
     pub(super) fn summarize(&self, record: &mut Instance, events: &[HistoryEvent]) {
         let in_memory = self.events();
         let history = || {
-            let past = in_memory.iter().flat_map(|events| &events.past);
+            let past = in_memory.iter().flat_map(|events| events.past.iter());
             Vec::from_iter(past.filter_map(|event| decoded(event).ok()))
         };
         let rule = self.hub.extension().and_then(|extension| extension.operator_wait);

@@ -302,7 +302,7 @@ impl Runner {
             ..TurnRequest::default()
         };
 
-        let past = self.events().map(|events| events.past.clone()).unwrap_or_default();
+        let past = self.events().map(|events| Arc::clone(&events.past)).unwrap_or_default();
         let task = Task { request, past };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record));
         let world = hub.world();

@@ -154,7 +154,7 @@ impl Ticket {
 pub(crate) struct Task {
     pub(crate) request: TurnRequest,
     /// The whole history. Only the part that the worker lacks is sent.
-    pub(crate) past: Vec<Bytes>,
+    pub(crate) past: Arc<Vec<Bytes>>,
 }
 
 /// The workers that may get a turn.
