@@ -1,7 +1,7 @@
 //! Benchmarks: builds the package `benches`, installs the peers it measures, runs it, and with `--save` puts the rows into the
 //! table of `benches/results.md`.
 
-use crate::{components, go::Build, shell, tools};
+use crate::{checked, components, go::Build, shell, tools};
 use anyhow::{Context, Result};
 use std::{ffi::OsStr, fs, process::Command};
 
@@ -131,9 +131,15 @@ pub(crate) fn check() -> Result<()> {
 /// Counts the instructions and allocations of each kind of request.
 pub(crate) fn counts<S: AsRef<OsStr>>(arguments: &[S]) -> Result<()> {
     tools::debian(&tools::absent(&[("valgrind", "valgrind")]))?;
-    // Allocations are found by the names of functions.
-    shell::run(build().args(["--config", "profile.release.package.outrigger.strip='none'"]))?;
-    shell::run(bench_command(&[COUNTS])?.args(arguments))
+    // No connector is on the counted paths. Allocations are found by the names of functions.
+    let mut binary = shell::cargo(&["build", "--release", "--locked", "--no-default-features"]);
+    shell::run(binary.args(["--config", "profile.release.package.outrigger.strip='none'"]))?;
+
+    // Under Callgrind the runtime is so slow that its clients need not be optimised.
+    let mut clients = checked::cargo(&["build", "--bin", "outrigger-benches"]);
+    shell::run(clients.args(checked::TESTED))?;
+    let mut command = Command::new(checked::program("outrigger-benches")?);
+    shell::run(command.arg(COUNTS).args(arguments).env("OUTRIGGER_BIN", shell::release_binary()?))
 }
 
 /// The command that builds the binary and the benchmarks as they are released.

@@ -52,6 +52,7 @@ usage: cargo xtask VERB
   cluster         a Kubernetes cluster with real pods, for tests; lists its own verbs
   examples        run every example and compare what it says with what it promises
   bench [NAME..]  measure, side by side with other programs; --save puts the rows into benches/results.md
+  bench counts [NAME..]  count the instructions and allocations of requests; --save puts them into benches/counts.json
   bench --check   compare the stable figures (memory, threads, flushes) with benches/ranges.json
   torture         crash the store: simulated disks (--seeds N), kill -9 (--rounds N), power cuts (--cuts N), three nodes (--cluster N)
   torture --seed S  play one seed of the simulation again
