@@ -105,13 +105,15 @@ impl Pool {
         connection.begin(&outgoing.head, upload, self.destination());
         let began = self.world().mono();
         let error = match connection.response(&**self.world(), timeouts).await {
-            Err(_timed_out) => return Err(Next::Fail(self.timeout_error(Phase::Answer))),
-            Ok(Ok(response)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            Err(Http1Error::TimedOut(_)) => {
+                return Err(Next::Fail(self.timeout_error(Phase::Answer)));
+            }
+            Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 return Err(Next::Fail(
                     self.broken("it switched protocols without being asked to", false),
                 ));
             }
-            Ok(Ok(response)) => {
+            Ok(response) => {
                 if !is_reused {
                     connection.note_keep_alive(response.headers());
                 }
@@ -119,10 +121,10 @@ impl Pool {
                 let body = response_body(connection, self, timeouts, permit.take());
                 return Ok(response.map(|()| body));
             }
-            Ok(Err(Http1Error::Upload(fault))) => {
+            Err(Http1Error::Upload(fault)) => {
                 return Err(Next::Fail(CallError::RequestBody(fault)));
             }
-            Ok(Err(error)) => error,
+            Err(error) => error,
         };
 
         let nothing_sent = !connection.has_written();

@@ -110,11 +110,8 @@ fn drive_in_background(
 
         // The server is not kept waiting for a slow reader to learn of the failure.
         drop(connection);
-        match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => drop(frames.send(Err(error)).await),
-            // The body has the same timeout, and reports it.
-            Err(_timed_out) => frames.closed().await,
+        if let Err(error) = ended.map_err(Http1Error::TimedOut).flatten() {
+            drop(frames.send(Err(error)).await);
         }
     };
     drop(world.spawn("calls: both ways", Box::pin(drive)));
@@ -147,11 +144,14 @@ async fn send_and_receive(
     }
 
     // A server that has responded in full and keeps the connection may still want the request.
-    let is_wanted = {
-        let connection = connection.lock();
-        connection.body_left() == Some(0) && connection.is_persistent()
-    };
-    if is_wanted { send_rest().await } else { Ok(()) }
+    if !connection.lock().skip_to_end() {
+        return Ok(());
+    }
+    tokio::select! {
+        biased;
+        sent = send_rest() => sent,
+        () = poll_fn(|cx| connection.lock().poll_closed(cx)) => Ok(()),
+    }
 }
 
 impl Http1Body {
@@ -179,7 +179,9 @@ impl Http1Body {
 
     fn fail(&mut self, fault: BodyError) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.source = Source::Ended;
-        self.end();
+        // It must not look complete.
+        self.left = None;
+        self.permit = None;
         Poll::Ready(Some(Err(fault.into())))
     }
 }
@@ -204,6 +206,9 @@ impl http_body::Body for Http1Body {
                     this.end();
                 }
                 Poll::Ready(frame.map(Ok))
+            }
+            Poll::Ready(Err(Http1Error::TimedOut(reason))) => {
+                this.fail(BodyError::timed_out(this.pool.name(), reason))
             }
             Poll::Ready(Err(error)) => {
                 let target = this.pool.name().to_owned();

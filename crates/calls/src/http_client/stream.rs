@@ -80,18 +80,20 @@ pub(crate) struct CountedStream {
     traffic: Arc<Traffic>,
     /// The error with which a write found the connection closed.
     closed: Option<io::ErrorKind>,
+    /// Whether such a write, and those after it, are discarded instead of failing.
+    discards_writes: bool,
 }
 
 impl CountedStream {
     pub(crate) fn plain(socket: Transport) -> Self {
         let stream = Either::Left(socket);
         let security = Security::Plain;
-        Self { stream, security, traffic: Arc::default(), closed: None }
+        Self { stream, security, traffic: Arc::default(), closed: None, discards_writes: true }
     }
 
     pub(crate) fn tls(stream: TlsStream<Transport>, security: Security) -> Self {
         let stream = Either::Right(Box::new(stream));
-        Self { stream, security, traffic: Arc::default(), closed: None }
+        Self { stream, security, traffic: Arc::default(), closed: None, discards_writes: true }
     }
 
     /// Waits until the peer is no longer trusted, and says why.
@@ -106,6 +108,12 @@ impl CountedStream {
 
     pub(crate) fn traffic(&self) -> &Arc<Traffic> {
         &self.traffic
+    }
+
+    /// Lets a write to a closed connection fail. That is for a writer in another task than the reader: to wait for the response,
+    /// it would take the reader's place at the socket.
+    pub(crate) fn report_closed_writes(&mut self) {
+        self.discards_writes = false;
     }
 
     /// Whether a write has found the connection closed.
@@ -152,7 +160,10 @@ impl CountedStream {
         use io::ErrorKind::{BrokenPipe, ConnectionReset};
         if self.closed.is_none() {
             match ready!(write(Pin::new(&mut self.stream), cx)) {
-                Err(error) if matches!(error.kind(), BrokenPipe | ConnectionReset) => {
+                Err(error)
+                    if self.discards_writes
+                        && matches!(error.kind(), BrokenPipe | ConnectionReset) =>
+                {
                     self.closed = Some(error.kind());
                 }
                 written => {

@@ -4,6 +4,7 @@
 use super::{
     Outgoing, Upload,
     admission::Permit,
+    http1::Http1Error,
     http1_body::response_body,
     pool::{Connection, Pool, Reuse},
 };
@@ -43,9 +44,10 @@ impl Pool {
             let world = self.world();
             connection.begin(&outgoing.head, Upload::Empty, self.destination());
             let received = connection.response(&**world, timeouts).await;
-            let mut response = received
-                .map_err(|_| self.timeout_error(Phase::Answer))?
-                .map_err(|error| self.broken(error, false))?;
+            let mut response = received.map_err(|error| match error {
+                Http1Error::TimedOut(_) => self.timeout_error(Phase::Answer),
+                other => self.broken(other, false),
+            })?;
             response.headers_mut().remove(marks::UPGRADE);
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 connection.retire();

@@ -350,6 +350,37 @@ async fn an_early_answer_is_passed_on_while_the_request_is_still_being_sent() {
 }
 
 #[tokio::test]
+async fn an_upload_outlasts_an_early_answer_that_nobody_reads_but_not_its_server() {
+    let world = SimWorld::new(1);
+    let (chunks, mut received) = mpsc::channel(1);
+    let server = Server::raw(&world, move |mut socket, _| {
+        let chunks = chunks.clone();
+        async move {
+            read_head(&mut socket).await;
+            write(
+                &mut socket,
+                "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
+            )
+            .await;
+            chunks.send(read_until(&mut socket, "late\r\n").await).await.unwrap();
+            socket.shutdown().await.unwrap();
+            hung_up(&mut socket).await;
+            chunks.send(None).await.unwrap();
+        }
+    })
+    .await;
+
+    let channel = server.channel(&world, Http);
+    let (mut feed, content) = fed();
+    drop(soon(&world, send(&world, &channel, streaming("/", content))).await.unwrap());
+    feed.send_data(Bytes::from("late")).await.unwrap();
+    assert_eq!(soon(&world, received.recv()).await.unwrap().as_deref(), Some("4\r\nlate\r\n"));
+
+    // The upload is still open, and the client closes the connection.
+    assert_eq!(soon(&world, received.recv()).await, Some(None));
+}
+
+#[tokio::test]
 async fn a_refusal_ends_an_unread_upload() {
     let world = SimWorld::new(1);
     let server = Server::raw(&world, |mut socket, _| async move {

@@ -1,6 +1,6 @@
 //! Why an exchange over HTTP/1.1 has failed.
 
-use crate::BoxError;
+use crate::{BoxError, http_client::idle_timeout::TimedOut};
 use std::io;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +18,8 @@ pub(in crate::http_client) enum Http1Error {
     Invalid(&'static str),
     #[error("the response has too large {0}")]
     TooLarge(&'static str),
+    #[error("it timed out")]
+    TimedOut(TimedOut),
     /// The body of the request has failed.
     #[error("the request body ended early: {0}")]
     Upload(BoxError),

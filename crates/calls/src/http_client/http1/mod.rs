@@ -16,7 +16,7 @@ use super::{
     Upload,
     admission::Permit,
     http2::Lifetime,
-    idle_timeout::{IdleTimeout, TimedOut},
+    idle_timeout::IdleTimeout,
     read_budget::{READ_BYTES_MIN, read_bytes_max},
     stream::{CountedStream, Traffic},
 };
@@ -124,11 +124,13 @@ impl Http1Connection {
         &mut self,
         world: &dyn World,
         timeouts: Timeouts,
-    ) -> impl Future<Output = Result<Result<Response<()>, Http1Error>, TimedOut>> {
+    ) -> impl Future<Output = Result<Response<()>, Http1Error>> {
         let mut timeout = IdleTimeout::before_response(timeouts);
         poll_fn(move |cx| match self.poll_response(cx) {
-            Poll::Ready(response) => Poll::Ready(Ok(response)),
-            Poll::Pending => timeout.poll(world, self.traffic().written(), cx).map(Err),
+            Poll::Ready(response) => Poll::Ready(response),
+            Poll::Pending => timeout
+                .poll(world, self.traffic().written(), cx)
+                .map(|reason| Err(Http1Error::TimedOut(reason))),
         })
     }
 
@@ -195,8 +197,15 @@ impl Http1Connection {
         self.body.left()
     }
 
-    pub(super) fn is_persistent(&self) -> bool {
-        self.is_persistent
+    /// Discards what has arrived of the response. Returns whether that was all of it, and the server keeps the connection.
+    pub(super) fn skip_to_end(&mut self) -> bool {
+        while let Ok(Some(_)) = self.body.frame(&mut self.input) {}
+        self.body == BodyState::Ended && self.is_persistent
+    }
+
+    /// After a complete response: ready when the server closes the connection, or sends what it must not.
+    pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_read(cx).map(drop)
     }
 
     /// The next frame of the response's body; `None` at its end.
@@ -250,7 +259,8 @@ impl Http1Connection {
     }
 
     /// The socket after an upgrade, and the bytes of the new protocol that have been read already.
-    pub(super) fn into_upgraded(self) -> (CountedStream, Bytes) {
+    pub(super) fn into_upgraded(mut self) -> (CountedStream, Bytes) {
+        self.socket.report_closed_writes();
         (self.socket, self.input.freeze())
     }
 }
