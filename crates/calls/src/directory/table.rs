@@ -15,7 +15,7 @@ use std::{
 /// The maximum number of apps remembered without an instance.
 const ABSENT_APPS_MAX: usize = 1_000;
 
-type Apps = HashMap<String, Arc<Instances>>;
+type Apps = HashMap<String, Arc<Instances>, foldhash::fast::RandomState>;
 
 #[derive(Default)]
 pub(super) struct Table {

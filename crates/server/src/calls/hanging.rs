@@ -21,7 +21,11 @@ pub(super) struct Call {
 pub(super) fn track(host: &Host, address: &str, path: &str, since: Wall) -> Tracked<Call> {
     // A URL may hold a secret.
     let (callee, path) = if is_url(address) { ("a URL", "") } else { (address, path) };
-    let name = [callee, "\n", &path[..path.floor_char_boundary(PATH_BYTES_MAX)]].concat();
+    let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
+    let mut name = String::with_capacity(callee.len() + 1 + path.len());
+    name.push_str(callee);
+    name.push('\n');
+    name.push_str(path);
     calls(host).add(Call { name, since })
 }
 
