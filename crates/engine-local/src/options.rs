@@ -44,8 +44,8 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             cache_bytes: 128 * MIB,
-            layer_bytes_max: 16 * MIB,
-            layer_bytes_bound: 32 * MIB,
+            layer_bytes_max: 36 * MIB,
+            layer_bytes_bound: 72 * MIB,
             log_bytes_kept: 64 * 1024 * 1024,
             log_first_bytes: 1024 * 1024,
             log_max_bytes: 16 * 1024 * 1024,

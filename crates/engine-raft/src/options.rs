@@ -22,9 +22,6 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default of [`Options::checkpoint_bytes`].
-    pub const CHECKPOINT_BYTES: usize = 36 << 20;
-
     /// The defaults, for a node at `address`.
     #[must_use]
     pub fn at(address: String) -> Self {
@@ -32,7 +29,7 @@ impl Options {
             address,
             seeds: Vec::new(),
             election_timeout: Duration::from_millis(400),
-            checkpoint_bytes: Self::CHECKPOINT_BYTES,
+            checkpoint_bytes: 36 << 20,
             log_bytes_kept: 64 << 20,
             clock: None,
         }

@@ -538,9 +538,6 @@ fn open_folder(
             govern: governed::governed,
             find_api_server: api_server::find,
         };
-        // The index is tuned to the size of its layers, which in a cluster are the checkpoints.
-        let layer_bytes_max = outrigger_engine_raft::Options::CHECKPOINT_BYTES;
-        let options = &Options { layer_bytes_max, ..options.clone() };
         let opened = loop {
             let replica = replica::open(folder, &**world, options).map_err(refused)?;
             let folder = folder.to_owned();
