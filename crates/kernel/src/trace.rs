@@ -101,7 +101,7 @@ mod tests {
     fn a_changed_character_is_refused_unless_it_is_another_digit() {
         let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         for at in 0..good.len() {
-            for other in ["-", "+", "A", "g", "/", ":", "`", "é", "", "11"] {
+            for other in ["-", "+", "A", "g", "/", ":", "`", "\u{e9}", "", "11"] {
                 let text = [&good[..at], other, &good[at + 1..]].concat();
                 assert_eq!(TraceContext::parse(&text).is_some(), text == good, "{text}");
             }

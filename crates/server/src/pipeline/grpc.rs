@@ -159,9 +159,12 @@ impl GrpcRouter {
         call.method = Some((path, rpc));
 
         // gRPC has no methods that are known to be safe, so reads are told by their names.
-        let audit = AdminAudit::of(&self.host, request.headers()).filter(|_| {
-            !["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb))
-        });
+        let is_read =
+            || ["Get", "List", "Query", "Wait"].iter().any(|verb| rpc.name.starts_with(verb));
+        let mut audit = AdminAudit::of(&self.host, request.headers());
+        if audit.is_some() && is_read() {
+            audit = None;
+        }
         // The idempotency key of a call of another app is checked where that app runs.
         let has_key = rpc.api != "invoke" && idempotency::has_key(&self.host, request.headers());
         if audit.is_none() && !has_key {

@@ -141,7 +141,7 @@ fn each_segment_of_an_address_is_escaped() {
     };
     assert_eq!(address(("Cart", "7"), "add", ""), "/actors/Cart/7/method/add");
     assert_eq!(
-        address(("a b", ".."), "x/%/ü", "q=1"),
+        address(("a b", ".."), "x/%/\u{fc}", "q=1"),
         "/actors/a%20b/%2E%2E/method/x/%25/%C3%BC?q=1"
     );
 }

@@ -461,7 +461,9 @@ fn the_bytes_of_a_new_envelope_are_stable() {
     let wrapped = names().wrap(&origin, "application/json", &" [1, 2] ".into(), &metadata).unwrap();
     let expected = concat!(
         r#"{"id":"the-id","source":"the-app","type":"com.example.sent","specversion":"1.0","#,
-        r#""datacontenttype":"application/json","subject":"ü\n","time":"2026-01-01T00:00:00Z","#,
+        r#""datacontenttype":"application/json","subject":""#,
+        "\u{fc}",
+        r#"\n","time":"2026-01-01T00:00:00Z","#,
         r#""topic":"a\"b","pubsubname":"pubsub","traceid":"old","traceparent":"old","#,
         r#""tracestate":"vendor=1","baggage":"user=7","expiration":"2026-01-01T00:00:00.12Z","data":[1, 2]}"#,
     );
@@ -470,7 +472,11 @@ fn the_bytes_of_a_new_envelope_are_stable() {
 
 #[test]
 fn the_compact_form_is_read_like_any_other() {
-    let whole = r#"{"id":"1234567890ü","":"","e":"a\"\\\u00fc","n":-1.5e3,"id":null,"data":{"a":[true, "}"]}}"#;
+    let whole = concat!(
+        r#"{"id":"1234567890"#,
+        "\u{fc}",
+        r#"","":"","e":"a\"\\\u00fc","n":-1.5e3,"id":null,"data":{"a":[true, "}"]}}"#
+    );
     assert!(Envelope::parse_compact(whole).is_some());
     let pieces =
         ["", " ", "\n", "\"", "\\", ",", ":", "{", "}", "[", "0", "x", "\u{fc}", "\\ud800"];

@@ -279,7 +279,7 @@ impl Terms {
 #[test]
 fn keys_are_those_of_their_tables() {
     for name in ["shop", "live/shop:saga", "", "a\0b"] {
-        for id in ["order-1", "", "\0", "\0\u{1}ü\0"] {
+        for id in ["order-1", "", "\0", "\0\u{1}\u{fc}\0"] {
             let keys = Keys::from_text(name, id);
             let engine = || EngineName::from_text(name);
             let id = || id.to_owned();
