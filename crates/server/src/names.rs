@@ -65,6 +65,8 @@ pub const SCHEMA_VERSION: &str = "outriggerschema";
 pub const VALUE_SCHEMA_TYPE: &str = "valueSchemaType";
 /// Request metadata of a state transaction: for how many seconds its id is remembered.
 pub const INBOX_TTL: &str = "inboxTtlInSeconds";
+/// In a transaction with an [`INBOX_ID`] and a receipt: the token of the attempt of a workflow's step whose effect it is.
+pub const WORKFLOW_STEP: &str = "workflowStep";
 /// Header and gRPC metadata of the response to a repeated state transaction.
 pub const ALREADY_DONE: &str = "outrigger-already-done";
 /// Request metadata of a state item over gRPC: the content type of its value.

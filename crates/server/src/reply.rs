@@ -2,8 +2,12 @@
 
 use crate::names;
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use outrigger_calls::{Body, body};
+use std::convert::Infallible;
 
 /// An HTTP response.
 pub type Reply = Response<Body>;
@@ -28,6 +32,19 @@ pub fn reply(status: StatusCode, content_type: HeaderValue, content: Bytes) -> R
     if let Some(whole) = whole {
         reply.extensions_mut().insert(whole);
     }
+    reply
+}
+
+/// A response whose content is sent as it is produced.
+pub fn streamed(
+    status: StatusCode,
+    content_type: HeaderValue,
+    chunks: impl Stream<Item = Bytes> + Send + 'static,
+) -> Reply {
+    let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+    let mut reply = Response::new(body::streamed(StreamBody::new(frames)));
+    *reply.status_mut() = status;
+    reply.headers_mut().insert(header::CONTENT_TYPE, content_type);
     reply
 }
 

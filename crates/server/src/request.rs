@@ -13,6 +13,9 @@ use outrigger_kernel::{Deadline, World, within};
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
+/// The size limit of a request with many items, as a multiple of the limit on request bodies.
+pub(crate) const BODIES_OF_MANY: usize = 16;
+
 /// How long a client may pause while sending a body.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 

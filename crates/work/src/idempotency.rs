@@ -18,6 +18,8 @@ use outrigger_keyspace::{
     Level, Record, Space, StoreFault, TransactError, Tx, Value, Write, limits::TRANSACTION_AGE_MAX,
 };
 use std::{
+    convert::Infallible,
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -216,12 +218,8 @@ impl Keys {
     }
 
     fn receipt_in(&self, space: &Space, key: Bytes, write: Option<Write>) -> Option<Receipt> {
-        space.has_same_keys(&self.space).then(|| Receipt {
-            keys: self.clone(),
-            key,
-            write: write.map(Box::new),
-            is_taken: Arc::default(),
-        })
+        let condition = || Arc::new(FreeKey { keys: self.clone(), key, write });
+        space.has_same_keys(&self.space).then(|| Receipt::on_condition(condition()))
     }
 
     /// Runs `handler` and stores how it has ended, unless the request is known. The future must be run to its end, or the
@@ -450,30 +448,62 @@ impl Keys {
     }
 }
 
-/// The entry of a key, for the commit that is the request's effect. Clones are the same receipt.
+/// What the commit that is a request's effect has to check and to write besides, such as the entry of its key. Clones are the same receipt.
 #[derive(Clone, Debug)]
 pub struct Receipt {
-    keys: Keys,
-    key: Bytes,
-    /// `None` for one of [`Keys::while_open`].
-    write: Option<Box<Write>>,
+    condition: Arc<dyn Condition>,
     is_taken: Arc<AtomicBool>,
 }
 
+/// The content of a [`Receipt`].
+pub trait Condition: fmt::Debug + Send + Sync {
+    /// Reads what it depends on in `tx`. If it holds, adds its writes and returns `true`.
+    fn add_to<'a>(&'a self, tx: &'a Tx) -> BoxFuture<'a, Result<bool, TransactError<Infallible>>>;
+}
+
+/// That a key has no entry.
+#[derive(Debug)]
+struct FreeKey {
+    keys: Keys,
+    key: Bytes,
+    /// `None` for one of [`Keys::while_open`].
+    write: Option<Write>,
+}
+
+impl Condition for FreeKey {
+    fn add_to<'a>(&'a self, tx: &'a Tx) -> BoxFuture<'a, Result<bool, TransactError<Infallible>>> {
+        Box::pin(async move {
+            let entry = self.keys.read(tx, &self.key).await?;
+            let is_free = entry.is_none_or(|entry| self.write.is_none() && entry.is_open());
+            if is_free && let Some(write) = &self.write {
+                tx.write(write.clone());
+            }
+            Ok(is_free)
+        })
+    }
+}
+
 impl Receipt {
+    /// A receipt that is taken if `condition` does not hold.
+    #[must_use]
+    pub fn on_condition(condition: Arc<dyn Condition>) -> Self {
+        Self { condition, is_taken: Arc::default() }
+    }
+
     /// Adds the entry to `tx`. Returns `false` if the key has one already; the transaction must then write nothing.
     ///
     /// # Errors
     /// When the store cannot be read.
     pub async fn add_to<E>(&self, tx: &Tx) -> Result<bool, TransactError<E>> {
-        let entry = self.keys.read(tx, &self.key).await?;
-        let is_free = entry.is_none_or(|entry| self.write.is_none() && entry.is_open());
-        if !is_free {
-            self.is_taken.store(true, Ordering::Relaxed);
-        } else if let Some(write) = &self.write {
-            tx.write(Write::clone(write));
-        }
-        Ok(is_free)
+        let holds = self.condition.add_to(tx).await.map_err(|error| match error {
+            TransactError::Read(error) => TransactError::Read(error),
+            TransactError::Corrupt(error) => TransactError::Corrupt(error),
+            TransactError::Commit(error) => TransactError::Commit(error),
+            TransactError::Contended => TransactError::Contended,
+            TransactError::Elapsed => TransactError::Elapsed,
+        })?;
+        self.is_taken.fetch_or(!holds, Ordering::Relaxed);
+        Ok(holds)
     }
 
     /// Whether [`Receipt::add_to`] has found the key taken.

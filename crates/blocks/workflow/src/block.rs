@@ -19,6 +19,7 @@ use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     Block, Blocks, Components, Description, FromStore, Host,
     factory::Factory,
+    idempotency::workflow_step::WorkflowSteps,
     metrics::Sample,
     ownership::{Owned, StoredRow},
     problems::{Apps, ListedProblem, running_apps},
@@ -67,7 +68,9 @@ impl ComponentTypes for WorkflowBlock {
 
 impl Lifecycle for WorkflowBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
+        let workflows =
+            host.part().get_or_init(|| Workflows::new(space.clone(), &host.storage_name()));
+        host.part::<Arc<dyn WorkflowSteps>>().get_or_init(|| Arc::new(workflows.clone()));
         prepare_engines(host);
     }
 

@@ -164,3 +164,15 @@ pub(crate) fn child_action(
 pub(crate) fn propagated(ancestry: Bytes) -> Option<PropagatedHistory> {
     if ancestry.is_empty() { None } else { PropagatedHistory::decode(ancestry).ok() }
 }
+
+/// Whether `event` is the step from which a rerun has gone on.
+pub(crate) fn begins_rerun(event: &HistoryEvent) -> bool {
+    match &event.event_type {
+        Some(EventType::TaskScheduled(task)) => task.rerun_parent_instance_info.is_some(),
+        Some(EventType::TimerCreated(timer)) => timer.rerun_parent_instance_info.is_some(),
+        Some(EventType::ChildWorkflowInstanceCreated(child)) => {
+            child.rerun_parent_instance_info.is_some()
+        }
+        _ => false,
+    }
+}

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | `error.rs`, `names.rs`, `time.rs`, `events.rs`, `findings.rs`, `sync.rs`, `transaction.rs`, `metrics.rs` | what all the others use |
 //! | `record/`, `index/` | the record of an instance; what an instance can be found by: pure |
+//! | `functions/` | the protocol of durable functions, the workflows of Outrigger's own libraries: pure |
 //! | `retry.rs`, `extension.rs` | a request to retry; kinds of workflows whose worker is another block |
 //! | `tables/`, `row_owners.rs` | what is stored under which key |
 //! | `vault/` | the view of the store that encrypts values and fetches archived histories |
@@ -28,7 +29,7 @@
 //! | `hub/`, `descendants.rs` | the state that the tasks of an engine share, with the access policy; visiting a family |
 //! | `runner/` | the task that drives one instance; `runner/activities.rs` says why an activity starts once |
 //! | `workflows.rs` | [`Workflows`], the handle of an engine |
-//! | `client/` | start, raise, terminate, read, list, purge, rerun |
+//! | `client/` | start, raise, terminate, read, list, purge, rerun; updates, queries and the requests of steps |
 //! | `search/`, `repair/`, `check/`, `storage/` | searches; retries in place; the check before a deploy; archiving and changing keys |
 //! | `owner/` | which instances this process drives, and what wakes them |
 //! | `batch/` | one action on many instances, as a paced job in the store |
@@ -58,6 +59,7 @@ mod extension;
 mod family;
 mod findings;
 mod flow;
+pub mod functions;
 mod history;
 mod hub;
 mod index;

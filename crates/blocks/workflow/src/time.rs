@@ -6,6 +6,9 @@ use prost_types::Timestamp;
 
 /// A timer at or after this time never fires: workers use such times to mean "no timeout".
 const NEVER_US: u64 = 253_370_764_800_000_000;
+/// The last day of the year 9999, which is the due time of a wait without a timeout.
+pub(crate) const NO_TIMEOUT_US: u64 = 253_402_214_400_000_000;
+pub(crate) const MICROS_PER_MILLI: u64 = 1_000;
 /// A timer from the year 9000 on stands for never.
 const IMMOVABLE_FROM_US: u64 = 221_845_392_000_000_000;
 

@@ -28,6 +28,9 @@ pub struct Options {
     pub tags: BTreeMap<String, Template>,
     /// `onError: pause`: whether an instance waits for a repair when its code raises an error.
     pub pauses_on_error: bool,
+    /// `onError: fail`, if the document says so. Without it, a durable function pauses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fails_on_error: bool,
     /// `reuseIds: false`: whether a start is refused if a finished instance has the id.
     pub refuses_reuse: bool,
     /// `flow`.
@@ -113,6 +116,7 @@ impl Reader<'_> {
         if !is_saga {
             let pauses = spec.choice(self.report, "onError", &[("fail", false), ("pause", true)]);
             options.pauses_on_error = pauses.unwrap_or_default();
+            options.fails_on_error = pauses == Some(false);
             options.refuses_reuse = spec.switch(self.report, "reuseIds") == Some(false);
         }
         options

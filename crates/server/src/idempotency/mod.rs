@@ -23,6 +23,7 @@ mod owner;
 mod response;
 mod selection;
 mod steps;
+pub mod workflow_step;
 
 pub(crate) use calls::guard_app;
 pub use keyed::KeyedCall;

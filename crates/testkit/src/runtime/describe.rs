@@ -19,7 +19,8 @@ const RUNTIME: &str = "runtime";
 const RUNTIME_SERVICES: [&str; 3] = ["/dapr.proto.", "/TaskHubSidecarService/", "/grpc."];
 const READING_VERBS: [&str; 5] = ["Get", "List", "Query", "Wait", "Check"];
 /// Neither an app's business nor under its control.
-const HOUSEKEEPING: [&str; 7] = [
+const HOUSEKEEPING: [&str; 8] = [
+    "HeartbeatStep",
     "Check",
     "Hello",
     "GetMetadata",
@@ -49,6 +50,7 @@ fn rpc_name(head: &Parts) -> Option<&str> {
 /// Whether an app opens a stream on which it gets work.
 pub(super) fn is_work_stream(head: &Parts) -> bool {
     rpc_name(head).is_some_and(|name| name.starts_with("Subscribe") || name == "GetWorkItems")
+        || head.uri.path() == "/v1.0-alpha1/workflow-workers"
 }
 
 /// Whether an app pulls events.
@@ -80,6 +82,18 @@ pub(super) fn api_request(from: &str, head: &Parts, content: &[u8]) -> Option<In
     } else if let Some(found) = BLOCKS.routes().find(&head.method, path.trim_end_matches('/')) {
         if found.route.access == Access::Probe {
             return None;
+        }
+        if found.route.name == "PostWorkerResults" {
+            let results: Value = serde_json::from_slice(content).unwrap_or_default();
+            // As with gRPC, the results of turns are the runtime's own business.
+            results.pointer("/steps/0")?;
+            return Some(Interaction::new(
+                Kind::ActivityResult,
+                from,
+                RUNTIME,
+                "CompleteActivityTask",
+                "",
+            ));
         }
         let values: [&str; 3] = found.values();
         (

@@ -12,11 +12,13 @@ use bytes::Bytes;
 use outrigger_coordination::Fence;
 use outrigger_kernel::Deadline;
 use outrigger_server::{
-    errors::Fault,
-    idempotency::{RequestKey, inbox::InboxCall, once},
+    errors::{Fault, malformed},
+    idempotency::{RequestKey, inbox::InboxCall, once, workflow_step::commit_step},
     names,
     trace::Trace,
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// How long an id is kept by default, in seconds: a week, as long as a topic without groups keeps its events.
@@ -65,23 +67,45 @@ impl Transaction<'_> {
         }
         self.changes.extend(change);
 
-        let result = match entry(metadata, names::INBOX_ID)
-            .and_then(|id| InboxCall::named_by(store.host, id))
-        {
-            Some(call) => {
-                let committing = Box::pin(self.commit(fences, trace, deadline));
-                Box::pin(call.while_open(store.host, store.commit(), committing)).await
-            }
-            None => self.commit(fences, trace, deadline).await,
+        let id = entry(metadata, names::INBOX_ID);
+        let result = if let Some(token) = entry(metadata, names::WORKFLOW_STEP) {
+            let result = id.and_then(|id| self.result_in_receipt(id));
+            let result = result.ok_or_else(|| {
+                malformed("the transaction of a step needs an inboxId and its receipt")
+            })?;
+            let committing = Box::pin(self.commit(fences, trace, deadline));
+            Box::pin(commit_step(store.host, token, result, store.commit(), committing)).await
+        } else if let Some(call) = id.and_then(|id| InboxCall::named_by(store.host, id)) {
+            let committing = Box::pin(self.commit(fences, trace, deadline));
+            Box::pin(call.while_open(store.host, store.commit(), committing)).await
+        } else {
+            self.commit(fences, trace, deadline).await
         };
         store.is_duplicate(key.as_deref(), result, deadline).await
+    }
+
+    /// The JSON of the result in the receipt of `id`.
+    fn result_in_receipt(&self, id: &str) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Receipt<'a> {
+            #[serde(borrow)]
+            result: &'a RawValue,
+        }
+
+        self.changes.iter().find_map(|change| match change {
+            Change::Set(set) if self.store.is_receipt_of(id, set) => {
+                let receipt: Receipt<'_> = serde_json::from_slice(&set.data).ok()?;
+                Some(receipt.result.get().to_owned())
+            }
+            _ => None,
+        })
     }
 
     /// Gives the receipt of `id` the lifetime of its marker, which only the runtime knows.
     fn expire_receipt_with(&mut self, id: &str, marker: &Set) {
         for change in &mut self.changes {
             if let Change::Set(set) = change
-                && self.store.logical_key(&set.key).strip_prefix(RECEIPT_PREFIX) == Some(id)
+                && self.store.is_receipt_of(id, set)
             {
                 set.ttl = marker.ttl;
             }
@@ -90,6 +114,10 @@ impl Transaction<'_> {
 }
 
 impl StateStore<'_> {
+    fn is_receipt_of(&self, id: &str, set: &Set) -> bool {
+        self.logical_key(&set.key).strip_prefix(RECEIPT_PREFIX) == Some(id)
+    }
+
     /// The physical key of the id `id`, and the change that writes it if it is absent, in a transaction with the key `sibling`.
     /// `metadata` is that of the request.
     pub(super) fn marker(

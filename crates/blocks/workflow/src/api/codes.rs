@@ -21,6 +21,17 @@ outrigger_server::catalogue! {
         "Allow the operation in a WorkflowAccessPolicy of the app that has the workflow.";
     WORKFLOW_NO_WORKER = "ERR_WORKFLOW_NO_WORKER", "", 409, FailedPrecondition,
         "Start the app's worker of workflows beside this runtime, or raise workerTimeout.";
+    WORKFLOW_ENDED = "ERR_WORKFLOW_ENDED", "", 409, FailedPrecondition,
+        "See its status with outrigger workflow show. It has not handled the request.";
+    WORKFLOW_NOT_A_FUNCTION = "ERR_WORKFLOW_NOT_SUPPORTED", "", 409, FailedPrecondition,
+        "A saga or a workflow of Dapr's SDKs has no queries, updates or cancellation: send it an event, or terminate it.";
+    WORKFLOW_UNANSWERED = "ERR_WORKFLOW_QUERY_UNANSWERED", "", 503, Unavailable,
+        "Start a worker of the app, and ask again. See with outrigger workflow show what the instance waits for.";
+    WORKFLOW_REJECTED = "ERR_WORKFLOW_REQUEST_REJECTED", "", 422, FailedPrecondition,
+        "The message is the reason that the workflow's code has given.";
+    WORKFLOW_UNHANDLED = "ERR_WORKFLOW_REQUEST_UNHANDLED", "", 400, InvalidArgument,
+        "Use the name and the type of input that the workflow's code has a handler for.";
+    WORKFLOW_QUERY = "ERR_QUERY_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_NOT_FAILED = "ERR_WORKFLOW_NOT_FAILED", "", 409, FailedPrecondition,
         "See its status with outrigger workflow show. Somebody may have retried it already.";
     WORKFLOW_RETRY_REFUSED = "ERR_WORKFLOW_RETRY_REFUSED", "", 409, FailedPrecondition,

@@ -4,6 +4,7 @@ pub mod batches;
 pub mod check;
 pub(crate) mod codes;
 mod deprecated;
+pub mod functions;
 mod grpc;
 pub mod http;
 pub mod messages;
@@ -21,6 +22,8 @@ pub mod storage;
 mod tasks;
 mod timeline;
 mod waits;
+mod work_lines;
+mod workers;
 
 pub(crate) use observer::Telemetry;
 pub(crate) use operation::event_data;
@@ -36,6 +39,8 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     queues::ROUTES,
     check::ROUTES,
     start::ROUTES,
+    functions::ROUTES,
+    workers::ROUTES,
     http::ROUTES,
     signal::ROUTES,
     retry::ROUTES,

@@ -4,8 +4,9 @@
 use super::messages::WorkflowEvent;
 use crate::{
     events::{target_of, time_of},
+    functions::reserved::{CANCEL, Reply, Update},
     history::Note,
-    time::{micros, shown_time},
+    time::{NO_TIMEOUT_US, micros, shown_time},
 };
 use bytes::Bytes;
 use outrigger_proto::workflows::{
@@ -13,9 +14,6 @@ use outrigger_proto::workflows::{
 };
 use prost::Message;
 use std::collections::HashMap;
-
-/// The last day of the year 9999, which is the due time of a wait without a timeout.
-const NEVER_US: u64 = 253_402_214_400_000_000;
 
 /// One entry for each event, in their order.
 pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
@@ -73,7 +71,7 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
             ("resumed", None, none(), resumed.input.clone(), None)
         }
         EventType::ExecutionStalled(stalled) => match Note::of(event) {
-            Some(note) => of_retry(note),
+            Some(note) => of_note(note)?,
             None => ("stalled", None, none(), None, stalled.description.clone()),
         },
         EventType::TaskScheduled(task) => {
@@ -109,20 +107,26 @@ fn summary(event: &HistoryEvent) -> Option<EventSummary> {
         EventType::DetachedWorkflowInstanceCreated(detached) => {
             ("workflow started", None, none(), Some(detached.instance_id.clone()), None)
         }
-        EventType::EventSent(sent) => {
-            ("event sent", None, sent.name.clone(), sent.input.clone(), None)
-        }
-        EventType::EventRaised(raised) => {
-            ("event", None, raised.name.clone(), raised.input.clone(), None)
-        }
+        EventType::EventSent(sent) => match Reply::of(event) {
+            Some(Reply { error: Some(error), .. }) => {
+                ("update refused", None, none(), None, Some(error.message))
+            }
+            Some(reply) => ("update done", None, none(), reply.value, None),
+            None => ("event sent", None, sent.name.clone(), sent.input.clone(), None),
+        },
+        EventType::EventRaised(raised) => match Update::of(raised) {
+            Some(update) => ("update", None, update.name, update.input, None),
+            None if raised.name == CANCEL => ("cancel requested", None, none(), None, None),
+            None => ("event", None, raised.name.clone(), raised.input.clone(), None),
+        },
         EventType::ContinueAsNew(continued) => {
             ("began anew", None, none(), continued.input.clone(), None)
         }
     })
 }
 
-fn of_retry(note: Note) -> EventSummary {
-    match note {
+fn of_note(note: Note) -> Option<EventSummary> {
+    Some(match note {
         Note::Outcome { number, is_child, error } => {
             let kind = match (is_child, error.is_some()) {
                 (false, false) => "activity done",
@@ -134,7 +138,8 @@ fn of_retry(note: Note) -> EventSummary {
         }
         Note::Discarded { step } => ("discarded", None, String::new(), Some(step), None),
         Note::Retried { by, what, error } => ("retried", None, by, Some(what), error),
-    }
+        Note::Withdrawn { .. } => return None,
+    })
 }
 
 /// A timer that the code set, or the timeout of its wait for an event.
@@ -143,7 +148,7 @@ fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
 
     match &set.origin {
         Some(Origin::ExternalEvent(awaited)) => {
-            let until = due_us.filter(|due_us| *due_us < NEVER_US).map(shown_time);
+            let until = due_us.filter(|due_us| *due_us < NO_TIMEOUT_US).map(shown_time);
             ("event awaited", number, awaited.name.clone(), until, None)
         }
         _ => (
@@ -158,8 +163,8 @@ fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
 
 #[cfg(test)]
 mod tests {
-    use super::{NEVER_US, timeline};
-    use crate::time::timestamp;
+    use super::timeline;
+    use crate::time::{NO_TIMEOUT_US, timestamp};
     use outrigger_proto::workflows::{
         HistoryEvent, TaskRouter, TimerCreatedEvent, TimerOriginExternalEvent,
         history_event::EventType, timer_created_event::Origin,
@@ -199,7 +204,7 @@ mod tests {
         let awaited =
             || Some(Origin::ExternalEvent(TimerOriginExternalEvent { name: "packed".to_owned() }));
         let soon = "1970-01-01T00:00:01Z";
-        assert_eq!(summary(NEVER_US, awaited()), json!(["event awaited", "packed", null]));
+        assert_eq!(summary(NO_TIMEOUT_US, awaited()), json!(["event awaited", "packed", null]));
         assert_eq!(summary(1_000_000, awaited()), json!(["event awaited", "packed", soon]));
         assert_eq!(summary(1_000_000, None), json!(["timer set", null, soon]));
     }

@@ -8,7 +8,8 @@ use super::{
     report::{Divergence, DivergenceKind},
 };
 use crate::{
-    events::is_declined,
+    events::{begins_rerun, error_text, is_declined},
+    functions::messages::{TurnOutcome, TurnResult},
     record::Instance,
     time::due,
     turn::{
@@ -213,6 +214,25 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// The same for a durable function that has replayed the whole history.
+    pub(super) fn judge_function(&self, result: TurnResult) -> Option<Divergence> {
+        let error = result.error.unwrap_or_default();
+        match result.outcome {
+            TurnOutcome::Diverged => {
+                let stored = self.steps.iter().find(|step| Some(step.number) == result.number);
+                Some(match stored {
+                    Some(step) => step.diverges(error.message),
+                    None => self.after_last_step(error.message),
+                })
+            }
+            TurnOutcome::Raised => {
+                let error = error_text(&error.into_failure());
+                Some(self.after_last_step(format!("the code fails with {error}")))
+            }
+            _ => None,
+        }
+    }
+
     fn wrong_step(&self, cut: &Cut, response: &pb::WorkflowResponse) -> Option<Divergence> {
         // Go's SDK sends its actions in any order, and they are stored like that.
         let mut asked = Vec::from_iter(response.actions.iter().filter_map(NumberedStep::asked));
@@ -274,17 +294,6 @@ impl NumberedStep {
     fn diverges(&self, reason: String) -> Divergence {
         let place = format!("at step {} ({self})", self.number);
         Divergence { kind: DivergenceKind::Changed, step: Some(self.number), place, reason }
-    }
-}
-
-fn begins_rerun(event: &HistoryEvent) -> bool {
-    match &event.event_type {
-        Some(EventType::TaskScheduled(task)) => task.rerun_parent_instance_info.is_some(),
-        Some(EventType::TimerCreated(timer)) => timer.rerun_parent_instance_info.is_some(),
-        Some(EventType::ChildWorkflowInstanceCreated(child)) => {
-            child.rerun_parent_instance_info.is_some()
-        }
-        _ => false,
     }
 }
 

@@ -12,7 +12,8 @@ use crate::{
     events::{from_app, turn_started},
     hub::Hub,
     workers::{
-        Class, Disconnect, Kind, Recipient, Task, Ticket, TurnRequest, response_to, too_large,
+        Class, Disconnect, Kind, Purpose, Recipient, Task, Ticket, TurnRequest, Unanswered,
+        response_to, too_large,
     },
     workflows::Workflows,
 };
@@ -22,6 +23,8 @@ use prost::Message as _;
 use std::time::Duration;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+const WORKER_EXITS: &str = "the worker exits, as after a panic";
 
 /// Why a check has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,6 +92,10 @@ impl Workflows {
 
 impl Replay<'_> {
     async fn run(&self) -> Option<Divergence> {
+        if let Some(verdict) = self.as_function().await {
+            return verdict;
+        }
+
         // The first cut that is not known to be right.
         let mut unchecked = 0;
         for (at, cut) in self.plan.cuts.iter().enumerate() {
@@ -101,6 +108,34 @@ impl Replay<'_> {
             unchecked = at + 1;
         }
         None
+    }
+
+    /// The verdict of a worker of durable functions, which compares all steps in one replay. `None` if no such worker has the workflow.
+    async fn as_function(&self) -> Option<Option<Divergence>> {
+        let Self { hub, recording, .. } = *self;
+        let mut task = self.task(if recording.is_new { 0 } else { usize::MAX });
+        if !recording.is_new {
+            task.request.new_events.clear();
+        }
+
+        let world = &**hub.world();
+        let deadline = Deadline::after(world, self.timeout);
+        let consulted = hub.workers.consult(&recording.workflow_name, &task, 0);
+        let (kind, reason) = match within(world, deadline, consulted).await {
+            Ok(Ok(result)) => return Some(self.plan.judge_function(result)),
+            Ok(Err(Unanswered::NoWorker)) if hub.workers.has_sdks() => return None,
+            Ok(Err(Unanswered::NoWorker)) if hub.workers.has_functions() => {
+                let reason = format!("Workflow not available: {}", recording.workflow_name);
+                (DivergenceKind::Missing, reason)
+            }
+            Ok(Err(_)) => (DivergenceKind::WorkerLost, WORKER_EXITS.to_owned()),
+            Err(_) => (DivergenceKind::NoResponse, self.no_response()),
+        };
+        Some(Some(Divergence::at_start(kind, reason)))
+    }
+
+    fn no_response(&self) -> String {
+        format!("the code gives no response within {:?}", self.timeout)
     }
 
     /// Bisects the cuts that were `skipped` before the one at which the code has diverged.
@@ -123,11 +158,8 @@ impl Replay<'_> {
         let (kind, reason) = match within(world, deadline, self.ask_each(cut)).await {
             Ok(Ok(verdict)) => return verdict,
             Ok(Err(Disconnect::TooLarge(bytes))) => (DivergenceKind::WorkerLost, too_large(bytes)),
-            Ok(Err(_)) => (DivergenceKind::WorkerLost, "the worker exits, as after a panic".into()),
-            Err(_) => (
-                DivergenceKind::NoResponse,
-                format!("the code gives no response within {:?}", self.timeout),
-            ),
+            Ok(Err(_)) => (DivergenceKind::WorkerLost, WORKER_EXITS.to_owned()),
+            Err(_) => (DivergenceKind::NoResponse, self.no_response()),
         };
         Some(self.plan.divergence(cut, kind, reason))
     }
@@ -142,11 +174,11 @@ impl Replay<'_> {
         };
         let reservation = workers.when(reserve).await?;
         let mut ticket = Ticket::for_replay(class, reservation);
-        let task = self.task(cut);
+        let task = self.task(cut.events);
         let mut asked = Vec::new();
         let mut outcome = Err(Disconnect::Gone);
         loop {
-            let recipient = Recipient::Any { preferred: None, except: &asked };
+            let recipient = Recipient::Sdks { except: &asked };
             let Some(mut sent) = workers.send_turn(&mut ticket, &task, recipient).await else {
                 return outcome;
             };
@@ -160,7 +192,8 @@ impl Replay<'_> {
         }
     }
 
-    fn task(&self, cut: &Cut) -> Task {
+    /// The replay of the first `events` of the history.
+    fn task(&self, events: usize) -> Task {
         let Self { hub, recording, .. } = *self;
         // The SDKs refuse a turn that has no new event at all.
         let mut new_events = vec![turn_started(hub.now_us()).encode_to_vec().into()];
@@ -177,6 +210,6 @@ impl Replay<'_> {
             propagated_history: self.ancestry.clone(),
             ..TurnRequest::default()
         };
-        Task { request, past: recording.first(cut.events).into() }
+        Task { request, past: recording.first(events).into(), retries: 0, purpose: Purpose::Check }
     }
 }

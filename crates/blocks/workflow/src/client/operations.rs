@@ -4,6 +4,7 @@ use crate::{
     descendants::visit_descendants,
     error::WorkflowError,
     events::unnumbered_event,
+    functions::reserved::CANCEL,
     hub::{Action, Signal, StartRequest, Subject},
     names::check_id,
     read::record,
@@ -160,7 +161,8 @@ impl Workflows {
             extension.check_event_name(name)?;
         }
         let raised = pb::EventRaisedEvent { name: name.to_owned(), input };
-        let instance = self.existing(id, Action::Raise).await?;
+        let action = if name == CANCEL { Action::Terminate } else { Action::Raise };
+        let instance = self.existing(id, action).await?;
         // A failed instance keeps the event for its retry.
         if !instance.has_ended() || instance.has_failed() {
             self.send(id, &instance, EventType::EventRaised(raised)).await?;

@@ -225,6 +225,7 @@ fn initial_record(context: &TurnContext<'_>, source: &Instance, run: &str) -> In
         trace: source.trace.as_ref().map(|trace| child_span(context, trace)),
         ancestry: source.ancestry.clone(),
         flow: source.flow.clone(),
+        is_function: source.is_function,
         ..Instance::default()
     };
     record.forget_backup();

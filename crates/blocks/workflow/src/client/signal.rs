@@ -52,7 +52,8 @@ impl Workflows {
         }
 
         // Both are needed either way, so that the response does not depend on a race.
-        for action in [Action::Schedule, Action::Raise] {
+        let raise = Action::of(&EventType::EventRaised(raised.clone())).unwrap_or(Action::Raise);
+        for action in [Action::Schedule, raise] {
             engine.hub().access.authorize(action, Subject::Named(&start.name)).await?;
         }
 

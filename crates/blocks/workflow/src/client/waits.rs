@@ -3,7 +3,7 @@
 use crate::{
     error::WorkflowError,
     events::{activity_of, call_hash, decoded, time_of},
-    history,
+    history::{self, Note},
     hub::Action,
     names::EngineName,
     read::current_record,
@@ -106,6 +106,10 @@ impl OpenWaits {
             if has_failed {
                 self.failures.insert(call, failures);
             }
+        }
+
+        if let Some(Note::Withdrawn { timers }) = Note::of(&event) {
+            timers.iter().for_each(|number| drop(self.waits.remove(number)));
         }
 
         let app = event.router.and_then(|router| router.target_app_id).map(EngineName::from_text);

@@ -5,6 +5,7 @@ mod check;
 mod control;
 mod conventions;
 mod filter;
+mod functions;
 mod many;
 mod purge;
 mod queues;
@@ -102,6 +103,9 @@ enum WorkflowCommand {
     Suspend(control::SuspendArgs),
     /// Resume suspended instances.
     Resume(control::SuspendArgs),
+    Query(functions::QueryArgs),
+    Update(functions::UpdateArgs),
+    Cancel(control::CancelArgs),
     Terminate(control::TerminateArgs),
     /// Start a copy of a finished instance that continues from one of its activities, timers or child workflows.
     #[command(mut_arg("app_id", without_from_alias))]
@@ -175,6 +179,9 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Raise(args) => return args.run(&context).await,
         WorkflowCommand::Suspend(args) => return args.run(Verb::Suspend, &context).await,
         WorkflowCommand::Resume(args) => return args.run(Verb::Resume, &context).await,
+        WorkflowCommand::Query(args) => args.run(&context).await?,
+        WorkflowCommand::Update(args) => args.run(&context).await?,
+        WorkflowCommand::Cancel(args) => return args.run(&context).await,
         WorkflowCommand::Terminate(args) => return args.run(&context).await,
         WorkflowCommand::Batch(args) => return batch::run(args, &context).await,
         WorkflowCommand::Retry(args) => return retry::run(args, &context).await,

@@ -1,4 +1,4 @@
-//! What a retry leaves in the history, for people to read.
+//! What the runtime leaves in a history, and no code sees: mostly what a retry has done, for people to read.
 //!
 //! A note is stored as an `ExecutionStalled` event, the only kind that all SDKs pass over.
 
@@ -17,6 +17,8 @@ pub(crate) enum Note {
     Outcome { number: i32, is_child: bool, error: Option<String> },
     /// A step that began after the chosen one, and has been taken out of the history.
     Discarded { step: String },
+    /// A durable function no longer waits for these timers, so they never fire.
+    Withdrawn { timers: Vec<i32> },
     /// The retry itself, with the instance's error.
     Retried { by: String, what: String, error: Option<String> },
 }

@@ -1,5 +1,6 @@
 //! What other apps ask for, in the words of an access policy.
 
+use crate::functions::reserved::CANCEL;
 use outrigger_proto::workflows::history_event::EventType;
 
 /// What another app asks for.
@@ -58,6 +59,7 @@ impl Action {
             EventType::TaskScheduled(_) => Self::Activity,
             EventType::ExecutionStarted(_) => Self::Schedule,
             EventType::ExecutionTerminated(_) => Self::Terminate,
+            EventType::EventRaised(raised) if raised.name == CANCEL => Self::Terminate,
             EventType::EventRaised(_) => Self::Raise,
             EventType::ExecutionSuspended(_) => Self::Pause,
             EventType::ExecutionResumed(_) => Self::Resume,

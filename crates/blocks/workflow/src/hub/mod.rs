@@ -49,7 +49,7 @@ use outrigger_resources::saga::Flow;
 use outrigger_work::Tracker;
 use parking_lot::Mutex;
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::sync::Semaphore;
@@ -97,6 +97,8 @@ pub(crate) struct Hub {
     pub(crate) activities: Activities,
     /// The instances whose turns wait for a worker's response, each with the time since when.
     pub(crate) turns: Tracker<(String, Wall)>,
+    /// Whether a task answers the queries that other processes forward.
+    pub(crate) answers_queries: AtomicBool,
 
     pub(crate) mailboxes: Mailboxes,
     start_runner: StartRunner,
@@ -155,6 +157,7 @@ impl Hub {
             workers,
             activities: Activities::default(),
             turns: Tracker::default(),
+            answers_queries: AtomicBool::new(false),
             mailboxes: Mailboxes::default(),
             start_runner,
             cache: Budget::new(CACHE_BYTES),

@@ -2,9 +2,11 @@
 
 use super::{offers::follow_offers, slot::own};
 use crate::{
+    client::answer_forwarded,
+    functions::messages::WorkerOptions,
     hub::{Hub, Ownership},
     search::keep_index,
-    workers::WorkStream,
+    workers::{WORKER_CONCURRENCY, WorkStream},
     workflows::Workflows,
 };
 use outrigger_kernel::{Deadline, within};
@@ -15,11 +17,13 @@ use std::{
 
 /// How long a process without workers keeps its slots, so that a reconnecting worker causes no reassignment.
 const WORKERLESS_GRACE: Duration = Duration::from_secs(5);
+/// The most steps that one worker of durable functions runs at once.
+const STEPS_MAX: usize = 100_000;
 
 impl Workflows {
     /// Connects a worker with these capabilities until the returned stream is dropped. `concurrency` is the maximum
     /// number of turns and of activities that it has in flight, usually
-    /// [`WORKER_CONCURRENCY`](crate::WORKER_CONCURRENCY).
+    /// [`WORKER_CONCURRENCY`].
     #[must_use]
     pub fn connect(&self, capabilities: &[i32], concurrency: [usize; 2]) -> WorkStream {
         self.connect_draining(capabilities, concurrency, Weak::new())
@@ -44,6 +48,28 @@ impl Workflows {
         );
         workers_changed(self);
         stream
+    }
+
+    /// The same for a worker of durable functions, which is left its steps as long as `connection` is alive. Returns its number too.
+    pub(crate) fn connect_functions(
+        &self,
+        options: WorkerOptions,
+        connection: Weak<()>,
+    ) -> (u64, WorkStream) {
+        let [turns, steps_max] = WORKER_CONCURRENCY;
+        let steps = options.max_steps.map_or(steps_max, |steps| steps as usize);
+        let concurrency = [turns, steps.clamp(1, STEPS_MAX)];
+        let workflows = self.clone();
+        let on_end = move || workers_changed(&workflows);
+        let hub = self.hub();
+        let connected =
+            hub.workers.connect_functions(options.timeouts, concurrency, connection, on_end);
+        workers_changed(self);
+
+        if !hub.answers_queries.swap(true, Ordering::Relaxed) {
+            drop(hub.world().spawn("workflow queries", Box::pin(answer_forwarded(self.clone()))));
+        }
+        connected
     }
 }
 

@@ -147,12 +147,18 @@ pub struct Instance {
     /// The names of those `tags` that were derived from the input.
     #[prost(string, repeated, tag = "41")]
     pub derived_tags: Vec<String>,
-    /// Whether it has got an event by signal-with-start. Then it ends only after its code has been given all its events.
+    /// Whether it is a durable function, or has got an event by signal-with-start. Then it ends only after its code has been given all its events.
     #[prost(bool, tag = "60")]
     pub takes_signals: bool,
     /// Whether its workflow had `reuseIds: false` at its first or its last turn. It is for the processes of other apps.
     #[prost(bool, tag = "61")]
     pub keeps_id: bool,
+    /// Whether its last turn was run as a [durable function](crate::functions).
+    #[prost(bool, tag = "62")]
+    pub is_function: bool,
+    /// Those of `activities` that such a function no longer waits for.
+    #[prost(int32, repeated, tag = "63")]
+    pub withdrawn: Vec<i32>,
     /// Its retries, and what is kept for the next one.
     #[prost(message, optional, boxed, tag = "45")]
     pub repair: Option<Box<Repair>>,

@@ -139,7 +139,7 @@ impl Summary {
     }
 
     /// Ends the wait with this event number, and returns its name.
-    fn close(&mut self, number: i32) -> Option<u64> {
+    pub(crate) fn close(&mut self, number: i32) -> Option<u64> {
         let at = self.waits.iter().position(|wait| wait.numbers.contains(&number))?;
         let waiting = &mut self.waits[at];
         let name = waiting.name;

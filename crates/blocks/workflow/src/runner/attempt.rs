@@ -13,7 +13,10 @@ use outrigger_proto::workflows::{self as pb, HistoryEvent, history_event::EventT
 use outrigger_server::observation::WatchedWork;
 use outrigger_work::planted::Bug;
 use prost_types::Timestamp;
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
+
+/// The type of the error of an activity that has taken too long.
+pub(super) const TIMEOUT_TYPE: &str = "ActivityTimeout";
 
 /// How long after a worker has disconnected its result is still accepted. A worker that shuts down closes its stream
 /// first, and then finishes its activities.
@@ -143,22 +146,12 @@ impl Attempt {
         let name = &self.request.name;
         let in_flight = InFlight::new(world, "an activity, or a step of a saga");
         let work = self.hub.observer.get().and_then(|observer| observer.watch_activity());
-        let response = match self.hub.admission.limits().activity_timeouts.get(name).copied() {
-            None => self.response(&mut sent).await,
-            Some(timeout) => {
-                let deadline = Deadline(self.sent_at.plus(timeout));
-                let response = within(world, deadline, self.response(&mut sent)).await;
-                response.unwrap_or_else(|_| {
-                    sent.set_overdue();
-                    tracing::warn!(
-                        instance = self.runner,
-                        activity = name,
-                        "an activity has timed out, and occupies its worker until it ends"
-                    );
-                    let why = format!("the activity {name} has not ended within {timeout:?}");
-                    Some(failed("ActivityTimeout", why))
-                })
-            }
+        let configured = self.hub.admission.limits().activity_timeouts.get(name).copied();
+        let timeout = configured.or(sent.timeouts.total_ms.map(Duration::from_millis));
+        let response = if timeout.is_none() && sent.heartbeat.is_none() {
+            self.response(&mut sent).await
+        } else {
+            Box::pin(self.response_in_time(&mut sent, timeout)).await
         };
         drop(ticket);
         drop(isolation);
@@ -180,6 +173,43 @@ impl Attempt {
         }
     }
 
+    /// Like [`Attempt::response`], but the activity fails after `timeout`, or when its heartbeats stop.
+    async fn response_in_time(
+        &self,
+        sent: &mut Sent,
+        timeout: Option<Duration>,
+    ) -> Option<pb::ActivityResponse> {
+        let world = &**self.hub.world();
+        let name = &self.request.name;
+        let too_long = async {
+            let Some(timeout) = timeout else { return pending().await };
+            world.sleep(Deadline(self.sent_at.plus(timeout)).remaining(world.mono())).await;
+            format!("the activity {name} has not ended within {timeout:?}")
+        };
+        let heartbeats = sent.heartbeat.clone().zip(sent.timeouts.heartbeat_ms);
+        let silent = async {
+            let Some((heartbeat, interval_ms)) = heartbeats else { return pending().await };
+            let interval = Duration::from_millis(interval_ms);
+            let next = || within(world, Deadline::after(world, interval), heartbeat.notified());
+            while next().await.is_ok() {}
+            format!("the activity {name} has sent no heartbeat for {interval:?}")
+        };
+
+        let why = tokio::select! {
+            biased;
+            response = self.response(sent) => return response,
+            why = too_long => why,
+            why = silent => why,
+        };
+        sent.set_overdue();
+        tracing::warn!(
+            instance = self.runner,
+            activity = name,
+            "an activity has timed out, and occupies its worker until it ends"
+        );
+        Some(failed(TIMEOUT_TYPE, why))
+    }
+
     /// Waits for the response; `None` if the worker has disconnected.
     async fn response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
         let disconnect = tokio::select! {
@@ -199,7 +229,9 @@ impl Attempt {
 
     /// Waits for the response of a worker that has closed its stream, for as long as it seems to be stopping in order.
     async fn last_response(&self, sent: &mut Sent) -> Option<pb::ActivityResponse> {
-        for _ in 0..WORKER_DRAIN.as_secs() / SIGNALS_APART.as_secs() {
+        // The worker of durable functions keeps its connection exactly as long as it drains.
+        let drain = if sent.has_functions { LATE_RESULT_WITHIN } else { WORKER_DRAIN };
+        for _ in 0..drain.as_secs() / SIGNALS_APART.as_secs() {
             match self.late_response(sent, SIGNALS_APART).await {
                 None if self.hub.leaving.is_cancelled() => {
                     return self.late_response(sent, LATE_RESULT_WITHIN).await;
@@ -272,7 +304,7 @@ impl Attempt {
 fn of_activity(response: Response) -> Option<pb::ActivityResponse> {
     match response {
         Response::Activity(response) => Some(response),
-        Response::Turn(_) => None,
+        Response::Turn(_) | Response::Function(_) => None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     events::turn_started,
+    functions::messages::{TurnOutcome, TurnResult},
     hub::Hub,
     record::Instance,
     turn::{
@@ -15,13 +16,15 @@ use crate::{
 use bytes::Bytes;
 use outrigger_keyspace::StoreFault;
 use outrigger_proto::workflows::{self as pb, StalledReason};
+use outrigger_resources::saga::Options;
 use outrigger_work::planted::Bug;
 use prost::Message as _;
+use std::sync::Arc;
 
 /// What the workers have made of a turn.
 pub(super) enum Outcome {
-    /// The worker with this number has run it.
-    Response(u64, pb::WorkflowResponse),
+    /// A worker has run it.
+    Response(Responder, pb::WorkflowResponse),
     /// No worker knows the workflow, and one has failed it with this response.
     Unknown(pb::WorkflowResponse),
     Stalled(pb::ExecutionStalledEvent),
@@ -29,6 +32,22 @@ pub(super) enum Outcome {
     TooLarge(usize),
     /// The worker has disconnected, or the instance has changed meanwhile.
     Abandoned,
+}
+
+/// The worker that has run a turn.
+pub(super) struct Responder {
+    pub(super) worker: u64,
+    /// For a durable function: the token of the turn, under which its worker keeps it.
+    pub(super) token: Option<u64>,
+    /// The steps that such a function no longer waits for.
+    pub(super) withdrawn: Vec<i32>,
+}
+
+/// The response of one worker, and why it does not count, if it does not.
+struct Judged {
+    responder: Responder,
+    response: pb::WorkflowResponse,
+    refusal: Option<Refusal>,
 }
 
 impl From<Disconnect> for Outcome {
@@ -51,36 +70,30 @@ pub(super) async fn ask_each(
     task: &Task,
     record: &Instance,
 ) -> Result<Outcome, StoreFault> {
-    if record.retries() > 0 {
-        // A retry edits the history, perhaps in another process.
-        hub.workers.forget_history(&task.request.instance_id);
-    }
-
     let mut asked = Vec::new();
     let mut outcome = Outcome::Abandoned;
     loop {
         // The worker of the last turn may have the history cached, and its code needs no check.
         let recipient = Recipient::Any { preferred: Some(record.worker), except: &asked };
         let Some(mut sent) = hub.workers.send_turn(ticket, task, recipient).await else { break };
-        let response = match response_to(&mut sent).await {
-            Ok(response) => response,
+        let judged = if sent.has_functions {
+            match sent.function_result().await {
+                // It is asked again, with the whole history.
+                Ok(result) if result.outcome == TurnOutcome::Uncached && sent.was_cached => {
+                    continue;
+                }
+                result => result.map(|result| judge_function(hub, task, record, &sent, result)),
+            }
+        } else {
+            judge_sdk(hub, ticket, task, record, &mut sent).await?
+        };
+        let Judged { responder, response, refusal } = match judged {
+            Ok(judged) => judged,
             Err(disconnect) => return Ok(disconnect.into()),
         };
-        let last_worker = LastWorker::of(record, sent.worker);
-        let mut refusal = refusal::of_turn(record, &response, last_worker);
-        for check in checks_for(hub, task, last_worker, &sent, &response)? {
-            if refusal.is_some() {
-                break;
-            }
-            refusal = match Box::pin(replay(hub, ticket, task, sent.worker, &check)).await {
-                Ok(refusal) => refusal,
-                Err(disconnect) => return Ok(disconnect.into()),
-            };
-        }
 
-        let refusal = refusal.or_else(|| pause_for(hub, task, record, &response));
         outcome = match (refusal, outcome) {
-            (None, _) => return Ok(Outcome::Response(sent.worker, response)),
+            (None, _) => return Ok(Outcome::Response(responder, response)),
             (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
             (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
             (Some(Refusal::Unknown), _) => Outcome::Unknown(response),
@@ -91,6 +104,54 @@ pub(super) async fn ask_each(
         asked.push(sent.worker);
     }
     Ok(outcome)
+}
+
+fn judge_function(
+    hub: &Hub,
+    task: &Task,
+    record: &Instance,
+    sent: &Sent,
+    mut result: TurnResult,
+) -> Judged {
+    let fails = |options: Arc<Options>| options.fails_on_error;
+    let pauses = result.outcome != TurnOutcome::Raised
+        || !hub.documents.options_of(&record.name).is_some_and(fails);
+    let refusal = refusal::of_function(record, &result, pauses);
+    let withdrawn = std::mem::take(&mut result.withdrawn);
+    Judged {
+        responder: Responder { worker: sent.worker, token: Some(sent.token), withdrawn },
+        response: result.into_response(&task.request.instance_id, record, hub.now_us()),
+        refusal,
+    }
+}
+
+/// Waits for the response of an SDK's worker, and checks that its code agrees with the history.
+async fn judge_sdk(
+    hub: &Hub,
+    ticket: &mut Ticket,
+    task: &Task,
+    record: &Instance,
+    sent: &mut Sent,
+) -> Result<Result<Judged, Disconnect>, StoreFault> {
+    let response = match response_to(sent).await {
+        Ok(response) => response,
+        Err(disconnect) => return Ok(Err(disconnect)),
+    };
+    let last_worker = LastWorker::of(record, sent.worker);
+    let mut refusal = refusal::of_turn(record, &response, last_worker);
+    for check in checks_for(hub, task, last_worker, sent, &response)? {
+        if refusal.is_some() {
+            break;
+        }
+        refusal = match Box::pin(replay(hub, ticket, task, sent.worker, &check)).await {
+            Ok(refusal) => refusal,
+            Err(disconnect) => return Ok(Err(disconnect)),
+        };
+    }
+
+    let refusal = refusal.or_else(|| pause_for(hub, task, record, &response));
+    let responder = Responder { worker: sent.worker, token: None, withdrawn: Vec::new() };
+    Ok(Ok(Judged { responder, response, refusal }))
 }
 
 /// The stall that takes the place of a failure in `response`, if the workflow asks for that. A failed saga has been compensated.
@@ -142,6 +203,7 @@ async fn replay(
     let task = Task {
         request: TurnRequest { new_events, ..task.request.clone() },
         past: task.past[..check.events].to_vec().into(),
+        ..task.clone()
     };
     let sent = hub.workers.send_turn(ticket, &task, Recipient::Only(worker)).await;
     let response = response_to(&mut sent.ok_or(Disconnect::Gone)?).await?;

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     events::decoded,
+    functions::reserved::is_cancellation,
     history,
     tables::{INBOX, INSTANCES, STARTS},
     workers::SMALL_BYTES,
@@ -76,6 +77,8 @@ impl Runner {
         while let Some(row) = next.next().await? {
             inbox.read = row.key.2;
             inbox.add(row, true)?;
+            // A function that an error has paused can still be cancelled.
+            self.retries |= inbox.events.last().is_some_and(|new| is_cancellation(&new.event));
         }
 
         inbox.has_backlog = next.has_more();

@@ -4,6 +4,7 @@ use super::{announce::announce, commit::Commit, loaded::Events, state::Runner};
 use crate::{
     events::decoded,
     family,
+    functions::reserved::Reply,
     hub::Hub,
     record::{Instance, PURGE_TIMER, PendingTimer},
     tables::{Batch, Keys, Mark, NOTED, put},
@@ -52,6 +53,12 @@ impl Runner {
         if is_first && record.derived_tags.is_empty() {
             // The process that has created the instance may have had no document for it.
             self.hub.documents.derive_tags(record, events);
+        }
+
+        if record.is_function {
+            let now_us = self.hub.now_us();
+            let replies = events.iter().filter_map(Reply::of);
+            commit.writes.extend(replies.map(|reply| self.keys.reply_write(&reply, now_us)));
         }
 
         self.hub.documents.derive_tags(record, next_run);

@@ -1,16 +1,19 @@
 //! Runs a turn: collects its events, sends it to the workers until one can run it, and commits the result.
 
 use super::{
+    attempt::TIMEOUT_TYPE,
     commit::Commit,
     dispatch::{Outcome, ask_each, stalled},
     state::{Next, Runner},
 };
 use crate::{
     error::WorkflowError,
-    events::{decoded, time_of, turn_started},
+    events::{decoded, outcome_of, time_of, turn_started},
     record::{Instance, PendingTimer, START_TIMER, TURN},
     turn::{Turn, conclude},
-    workers::{Class, Kind, REFUSALS_MAX, SMALL_BYTES, Task, Ticket, TurnRequest, too_large},
+    workers::{
+        CachedTurn, Class, Kind, REFUSALS_MAX, SMALL_BYTES, Task, Ticket, TurnRequest, too_large,
+    },
 };
 use bytes::Bytes;
 use outrigger_kernel::BoxFuture;
@@ -36,6 +39,9 @@ const MANY_CHILDREN: usize = 1_000;
 /// The longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// In a test runtime, each turn of a durable function replays its history up to this many events. So a test finds code that is not deterministic.
+const REPLAYED_IN_TESTS_MAX: usize = 400;
+
 /// The input of a turn.
 struct Input {
     /// The record after the events were applied to it.
@@ -46,6 +52,11 @@ struct Input {
     consumed_events: usize,
     /// How many of the runner's results it consumes.
     consumed_results: usize,
+}
+
+fn is_timeout(event: &HistoryEvent) -> bool {
+    let failure = outcome_of(event).and_then(|(_, failure)| failure);
+    failure.is_some_and(|failure| failure.error_type == TIMEOUT_TYPE)
 }
 
 async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
@@ -195,10 +206,16 @@ impl Runner {
         let _memory = ticket.memory.take();
         drop(ticket);
 
+        let mut token = None;
+        let mut withdrawn = Vec::new();
         let response = match outcome {
-            Outcome::Response(worker, response) => {
+            Outcome::Response(responder, response) => {
                 self.refusals = 0;
-                record.worker = worker;
+                record.worker = responder.worker;
+                record.is_function = responder.token.is_some();
+                record.takes_signals |= record.is_function;
+                token = responder.token;
+                withdrawn = responder.withdrawn;
                 response
             }
             Outcome::Unknown(_) if Box::pin(self.decline_turn(None)).await? => return Ok(()),
@@ -223,8 +240,11 @@ impl Runner {
         // In a block, so that the future needs no room for the turn and its commit.
         let (rows, saving) = {
             let mut commit = self.consume(consumed_events);
-            let mut turn = self
-                .with_context(|context| conclude(context, record.clone(), take(events), response));
+            // A step that has timed out may have committed its result with the app's state just now. That result counts.
+            commit.has_read_inbox = record.is_function && events.iter().any(is_timeout);
+            let mut turn = self.with_context(|context| {
+                conclude(context, record.clone(), take(events), response, &withdrawn)
+            });
             turn.cleared.extend(fired);
             if self.overlooks_signals(&turn, &mut commit) {
                 return Ok(());
@@ -248,10 +268,25 @@ impl Runner {
 
         if saved? {
             self.results.drain(..consumed_results);
+            if let Some(token) = token {
+                self.confirm_turn(token);
+            }
         } else {
             self.retries = true;
         }
         Ok(())
+    }
+
+    /// Lets the worker of a durable function go on from the turn with this token, which has just been stored.
+    fn confirm_turn(&self, token: u64) {
+        let (Some(record), Some(events)) = (self.record(), self.events()) else { return };
+        let is_tested = self.hub.world().sandbox().is_some();
+        if record.has_ended() || is_tested && events.past.len() < REPLAYED_IN_TESTS_MAX {
+            return;
+        }
+        if let Some(turn) = CachedTurn::new(token, &events.past, record.retries()) {
+            self.hub.workers.confirm(record.worker, &self.keys.instance, turn);
+        }
     }
 
     /// Stalls the instance, whose turn has more `bytes` than the workers accept.
@@ -303,7 +338,7 @@ impl Runner {
         };
 
         let past = self.events().map(|events| Arc::clone(&events.past)).unwrap_or_default();
-        let task = Task { request, past };
+        let task = Task { request, past, retries: record.retries(), ..Task::default() };
         let mut outcome = pin!(ask_each(&hub, ticket, &task, record));
         let world = hub.world();
         let _listed = hub.turns.add((self.keys.instance.clone(), world.wall()));

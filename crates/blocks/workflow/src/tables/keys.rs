@@ -2,7 +2,7 @@
 
 use super::{
     BY_STATUS, BY_TIME, DISCARDED, Due, EARLIER_CHILDREN, HISTORY, INBOX, INSTANCES, Listed, MARKS,
-    Mark, Message, NOTICES, Notice, OFFERS, Offered, STARTS, TIMERS, Timer, WITHHELD, put,
+    MEMOS, Mark, Message, NOTICES, Notice, OFFERS, Offered, STARTS, TIMERS, Timer, WITHHELD, put,
     search::{FAILURES, Failed, TERMS},
     slot_of,
 };
@@ -200,6 +200,10 @@ impl Keys {
 
         if record.has_children {
             writes.push(Write::DeleteRange { range: EARLIER_CHILDREN.range(&self.pair()) });
+        }
+        // A function may have got a signal before its first turn.
+        if record.is_function || record.takes_signals {
+            writes.push(Write::DeleteRange { range: MEMOS.range(&self.pair()) });
         }
         if record.is_stopped() {
             writes.push(Write::DeleteRange { range: WITHHELD.range(&self.pair()) });

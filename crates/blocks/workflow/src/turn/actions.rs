@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     events::{UNNUMBERED, event, failure, from_app, run_of, unnumbered_event},
+    functions::reserved::REPLY,
     names::{self, EngineName},
     record::{Instance, PendingTimer},
     tables::{Caller, Message},
@@ -101,11 +102,15 @@ impl Turn {
         sent: pb::SendEventAction,
     ) {
         let pb::SendEventAction { instance, name, data: input } = sent;
+        let is_reply = instance.is_none() && name == REPLY;
         let instance_id = instance.unwrap_or_default().instance_id;
         let raised = pb::EventRaisedEvent { name: name.clone(), input: input.clone() };
         let sent = pb::EventSentEvent { instance_id: instance_id.clone(), name, input };
         let sent = event(id, context.now_us, EventType::EventSent(sent));
         self.events.push(HistoryEvent { router: Some(router), ..sent });
+        if is_reply {
+            return;
+        }
         self.send(
             engine,
             instance_id,
@@ -234,6 +239,7 @@ impl Turn {
         record.is_new = true;
         record.activities.clear();
         record.remote_activities.clear();
+        record.withdrawn.clear();
         record.children.clear();
         record.patches.clear();
         record.code_version = None;

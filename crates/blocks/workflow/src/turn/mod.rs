@@ -7,6 +7,7 @@
 //! | `mod.rs` | the three kinds of turn: with a worker's response, with a control event, and a stall |
 //! | `result.rs`, `actions.rs` | the result; what each action of the code adds to it |
 //! | `refusal.rs`, `replay_check.rs` | whether the worker had the right code |
+//! | `withdraw.rs` | the steps that a durable function no longer waits for |
 //! | `pause.rs` | `onError: pause` |
 //! | `retries.rs`, `resend.rs` | the further attempts of a rerun's steps; the requests that a retried instance sends again |
 //! | `failing_runs.rs` | an activity that keeps failing from one run to the next |
@@ -21,6 +22,7 @@ mod replay_check;
 mod resend;
 mod result;
 mod retries;
+mod withdraw;
 
 pub(crate) use actions::{child_span, propagated_history, remote};
 pub(crate) use clock::COMPLETED;
@@ -95,12 +97,13 @@ impl Instance {
 }
 
 /// Computes the result of a turn from its new `events`, of which the first is the turn's start event, and the worker's
-/// `response`.
+/// `response`. A durable function may have `withdrawn` earlier steps.
 pub(crate) fn conclude(
     context: &TurnContext<'_>,
     mut record: Instance,
     events: Vec<HistoryEvent>,
     mut response: pb::WorkflowResponse,
+    withdrawn: &[i32],
 ) -> Turn {
     let version = response.version.unwrap_or_default();
     record.code_version = version.name.or(record.code_version.take());
@@ -117,6 +120,7 @@ pub(crate) fn conclude(
         turn.fail(context, "NamespaceNotReachable", error.to_string());
         return turn;
     }
+    turn.withdraw(context, withdrawn);
     response.actions.into_iter().for_each(|action| turn.apply(context, action));
     turn
 }

@@ -25,7 +25,12 @@ pub(crate) fn reason<'a>(
     if is_declined(error) || passes_on_refusal() {
         return None;
     }
-    Some(format!("{PREFIX}{}", error_text(error)))
+    Some(reason_for(error))
+}
+
+/// The reason of a pause for `error`.
+pub(crate) fn reason_for(error: &TaskFailureDetails) -> String {
+    format!("{PREFIX}{}", error_text(error))
 }
 
 /// The error in the reason for a stall, if that stall is a pause.

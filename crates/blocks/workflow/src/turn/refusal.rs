@@ -1,6 +1,10 @@
 //! Recognises the responses with which a worker shows that it lacks the right code. Another worker may have it.
 
-use crate::record::Instance;
+use super::pause;
+use crate::{
+    functions::messages::{TurnOutcome, TurnResult},
+    record::Instance,
+};
 use outrigger_proto::workflows::{
     self as pb, StalledReason, TaskFailureDetails, workflow_action::WorkflowActionType,
 };
@@ -37,16 +41,10 @@ pub(crate) fn of_turn(
     let patches = version.map_or(&[][..], |version| &version.patches);
     let why = match failure {
         Some(failure) if is_unregistered(failure, &record.name) => {
-            // The name of a workflow that has begun is no mistake: its code is missing.
-            let why = format!("Workflow not available: {}", record.name);
-            let stall = Refusal::Stall(StalledReason::VersionNotAvailable, why);
-            return Some(if record.started_us > 0 { stall } else { Refusal::Unknown });
+            return Some(of_unknown(record));
         }
         // SDKs report this as a failure of the workflow, but the instance can go on once the code is restored.
-        Some(failure) if is_divergence(failure) => format!(
-            "NonDeterminismError: restore the workflow's code, or terminate the instance: {:.1000}",
-            failure.error_message
-        ),
+        Some(failure) if is_divergence(failure) => divergence(&failure.error_message),
         // The new run has no history to replay, but its input comes from code that expected it to go on.
         Some(failure) if has_just_continued && last_worker != LastWorker::Same => format!(
             "ReplayError: restore the workflow's code, or terminate the instance: after other code has continued it as new, the code fails with {}: {:.1000}",
@@ -60,6 +58,34 @@ pub(crate) fn of_turn(
             record.patches.join(", "),
             patches.join(", ")
         ),
+    };
+    Some(Refusal::Stall(StalledReason::PatchMismatch, why))
+}
+
+/// The refusal of a worker that does not know the workflow.
+fn of_unknown(record: &Instance) -> Refusal {
+    if record.started_us == 0 {
+        return Refusal::Unknown;
+    }
+    // The name of a workflow that has begun is no mistake: its code is missing.
+    let why = format!("Workflow not available: {}", record.name);
+    Refusal::Stall(StalledReason::VersionNotAvailable, why)
+}
+
+fn divergence(message: &str) -> String {
+    format!(
+        "NonDeterminismError: restore the workflow's code, or terminate the instance: {message:.1000}"
+    )
+}
+
+/// The same as [`of_turn`] for a durable function, whose worker says what is wrong. Its errors pause it if it `pauses`.
+pub(crate) fn of_function(record: &Instance, result: &TurnResult, pauses: bool) -> Option<Refusal> {
+    let error = || result.error.clone().unwrap_or_default().into_failure();
+    let why = match result.outcome {
+        TurnOutcome::Unknown | TurnOutcome::Uncached => return Some(of_unknown(record)),
+        TurnOutcome::Diverged => divergence(&error().error_message),
+        TurnOutcome::Raised if pauses => pause::reason_for(&error()),
+        _ => return None,
     };
     Some(Refusal::Stall(StalledReason::PatchMismatch, why))
 }

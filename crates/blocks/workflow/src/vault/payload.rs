@@ -6,7 +6,9 @@
 use crate::{
     index::Terms,
     record::{Instance, Sealed},
-    tables::{ANNOUNCEMENTS, BATCH_DATA, HISTORY, INBOX, INSTANCES, Message, STARTS},
+    tables::{
+        ANNOUNCEMENTS, BATCH_DATA, HISTORY, INBOX, INSTANCES, MEMOS, Message, QUERIES, STARTS,
+    },
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Corrupt, Record};
@@ -33,6 +35,8 @@ pub(crate) const ENCRYPTED_TABLES: &[(u16, Form)] = &[
     (HISTORY.number(), Form::Whole),
     (INBOX.number(), Form::Message),
     (ANNOUNCEMENTS.number(), Form::Whole),
+    (MEMOS.number(), Form::Whole),
+    (QUERIES.number(), Form::Whole),
     (BATCH_DATA.number(), Form::Whole),
 ];
 

@@ -9,7 +9,7 @@ use super::{
     payload::Form,
     sealing::{self, Opened},
 };
-use crate::names::EngineName;
+use crate::{names::EngineName, record::Instance, tables::INSTANCES};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{
@@ -71,7 +71,7 @@ impl Vault {
     }
 
     /// Gives the values of `writes` their stored form. Each is encrypted for the app that owns its row, whoever writes it.
-    async fn seal_all(&self, writes: &mut [Write]) -> Result<(), StoreFault> {
+    pub(crate) async fn seal_all(&self, writes: &mut [Write]) -> Result<(), StoreFault> {
         for write in writes {
             let (Write::Put { key, value, .. } | Write::PutStamped { prefix: key, value, .. }) =
                 write
@@ -83,6 +83,16 @@ impl Vault {
             *value = sealing::seal(form, value, sealers.get(&app_of(key)?))?;
         }
         Ok(())
+    }
+
+    /// Reads a record in its stored form, with its payload or without.
+    pub(crate) fn record_of(&self, stored: Bytes) -> Result<Instance, StoreFault> {
+        if !sealing::is_sealed(&stored) {
+            return Ok(INSTANCES.decode(stored)?);
+        }
+        let (Opened::Whole(record) | Opened::WithoutPayload(record)) =
+            sealing::open(Form::Record, &stored, &self.storage())?;
+        Ok(INSTANCES.decode(record)?)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `pool.rs` | the workers, and their work in flight |
+//! | `pool/` | the workers, and their work in flight |
+//! | `worker.rs`, `cached.rs` | one worker; what it has cached |
 //! | `stream.rs`, `wire.rs` | the stream of work items to one worker; its messages |
 //! | `admission.rs` | when a turn or an activity may start; the queues of instances that wait for that |
 //! | `class.rs`, `fair_queue.rs` | which work shares a queue; the order within one |
@@ -10,6 +11,7 @@
 
 mod admission;
 mod budget;
+mod cached;
 mod class;
 mod fair_queue;
 mod limits;
@@ -17,17 +19,20 @@ mod permits;
 mod pool;
 mod stream;
 mod wire;
+mod worker;
 
 pub(crate) use admission::Admission;
 pub(crate) use budget::Budget;
+pub(crate) use cached::CachedTurn;
 pub(crate) use class::{Class, Kind, SMALL_BYTES};
 pub(crate) use fair_queue::FairQueue;
 pub use limits::{Limit, Limits};
 pub(crate) use permits::PermitSource;
 pub use pool::WORKER_CONCURRENCY;
 pub(crate) use pool::{
-    Disconnect, MESSAGE_BYTES_MAX, REFUSALS_MAX, Recipient, Response, Sent, Task, Ticket, Workers,
-    response_to, too_large,
+    AwaitedStep, Disconnect, MESSAGE_BYTES_MAX, REFUSALS_MAX, Recipient, Response, Sent, Ticket,
+    Unanswered, Workers, hexadecimal, response_to, too_large,
 };
 pub use stream::WorkStream;
 pub use wire::{TurnRequest, Work, WorkItem};
+pub(crate) use worker::{Purpose, Queued, Task};

@@ -1,8 +1,8 @@
 //! [`WorkStream`]: the work items of one worker, with health pings in between.
 
 use super::{
-    budget::Memory,
     wire::{Work, WorkItem},
+    worker::Queued,
 };
 use futures_util::Stream;
 use outrigger_kernel::{BoxFuture, World};
@@ -21,8 +21,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The stream of work items for one worker. Dropping it disconnects the worker.
 pub struct WorkStream {
-    /// An item counts against the memory budget until the connection takes it.
-    items: mpsc::Receiver<(WorkItem, Option<Memory>)>,
+    items: mpsc::Receiver<Queued>,
     ping: Option<(Arc<dyn World>, BoxFuture<'static, ()>)>,
     on_end: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -30,12 +29,17 @@ pub struct WorkStream {
 impl WorkStream {
     /// A stream of `items`, with pings if it is given a clock for them.
     pub(crate) fn new(
-        items: mpsc::Receiver<(WorkItem, Option<Memory>)>,
+        items: mpsc::Receiver<Queued>,
         pinged: Option<&Arc<dyn World>>,
         on_end: impl FnOnce() + Send + 'static,
     ) -> Self {
         let ping = pinged.map(|world| (Arc::clone(world), world.sleep(PING_INTERVAL)));
         Self { items, ping, on_end: Some(Box::new(on_end)) }
+    }
+
+    /// Waits for items, and appends up to `limit` of them to `items`. Returns `false` if the worker is disconnected and has got all.
+    pub(crate) async fn next_many(&mut self, items: &mut Vec<Queued>, limit: usize) -> bool {
+        self.items.recv_many(items, limit).await > 0
     }
 }
 
@@ -45,7 +49,7 @@ impl Stream for WorkStream {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<WorkItem>> {
         let this = self.get_mut();
         if let Poll::Ready(item) = this.items.poll_recv(cx) {
-            return Poll::Ready(item.map(|(item, _memory)| item));
+            return Poll::Ready(item.map(|queued| queued.item));
         }
 
         if let Some((world, ping)) = &mut this.ping

@@ -12,6 +12,7 @@ pub use body::Arriving;
 use crate::{
     errors::Fault,
     host::Host,
+    request::BODIES_OF_MANY,
     trace::{Started, Trace},
 };
 use foldhash::fast::RandomState;
@@ -63,7 +64,7 @@ impl Rpc {
 
     /// Raises the size limit, for messages with many items, each of which may be as large as a request body.
     pub const fn of_many(self) -> Self {
-        Self { bodies: 16, ..self }
+        Self { bodies: BODIES_OF_MANY, ..self }
     }
 
     /// Marks a frequent method whose handler only waits for other tasks: it may share a task with

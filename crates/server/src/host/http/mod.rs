@@ -3,7 +3,7 @@
 pub(crate) mod admin;
 pub mod answer;
 pub(crate) mod call;
-pub(crate) mod document;
+pub mod document;
 pub mod json;
 pub(crate) mod log;
 pub mod query;
@@ -14,7 +14,7 @@ pub use crate::{
     host::settings::AdminToken,
     openapi,
     pipeline::http::handle,
-    reply::{ErrorCode, Reply, data, empty, reply, set_header},
+    reply::{ErrorCode, Reply, data, empty, reply, set_header, streamed},
     request::Query,
 };
 pub use admin::{AdminAudit, OperatorReview, OperatorTokens};
@@ -27,7 +27,7 @@ use crate::{
     host::Host,
     names,
     reply::Whole,
-    request::{clean, decode, read},
+    request::{BODIES_OF_MANY, clean, decode, read},
     trace::Trace,
 };
 use bytes::Bytes;
@@ -137,6 +137,12 @@ impl<'a> Exchange<'a> {
     /// Reads the whole body, within the size limit and the deadline.
     pub(crate) fn read(&self, body: Body) -> impl Future<Output = Result<Bytes, Fault>> {
         self.read_at_most(body, usize::MAX)
+    }
+
+    /// The same with the limit for a body with many items.
+    fn read_many(&self, body: Body) -> impl Future<Output = Result<Bytes, Fault>> {
+        let limit = self.host.settings.max_body_bytes.saturating_mul(BODIES_OF_MANY);
+        read(&*self.host.world, body, limit, self.deadline, &self.held)
     }
 
     /// The same with a `limit` in bytes, if that is lower than the usual one.

@@ -63,6 +63,12 @@ impl<'a, O: Operation> Request<'a, O> {
         Ok(self.x.content.get_or_init(|| content))
     }
 
+    /// Reads a body with many items, each of which may be as large as a usual body.
+    pub async fn bytes_of_many(self) -> Result<&'a Bytes, Fault> {
+        let content = self.x.read_many(self.body).await?;
+        Ok(self.x.content.get_or_init(|| content))
+    }
+
     /// The body as a stream, without limits.
     #[must_use]
     pub fn into_body(self) -> Body {

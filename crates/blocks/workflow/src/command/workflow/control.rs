@@ -1,4 +1,4 @@
-//! `outrigger workflow raise`, `suspend`, `resume` and `terminate`. One instance gets a request of its own, and more a batch.
+//! `outrigger workflow raise`, `suspend`, `resume`, `cancel` and `terminate`. One instance gets a request of its own, and more a batch.
 
 use super::{
     conventions::{COMPONENT, done, look_up, usage, what},
@@ -7,10 +7,12 @@ use super::{
 use crate::{
     api::{
         event_data,
+        functions::CancelWorkflow,
         http::{PauseWorkflow, RaiseEventWorkflow, ResumeWorkflow, TerminateWorkflow},
         parameters::SuspendQuery,
     },
     batch::Verb,
+    functions::reserved::CANCEL,
 };
 use outrigger_command::{
     Context, Outcome,
@@ -50,6 +52,18 @@ pub(super) struct SuspendArgs {
     /// Accepted for Dapr's CLI, and not kept.
     #[arg(long = "reason", short = 'r', hide = true)]
     _reason: Option<String>,
+    #[command(flatten)]
+    many: Many,
+    #[command(flatten)]
+    client_args: ClientArgs,
+}
+
+/// Ask workflows of Outrigger's libraries to undo their work and to end.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct CancelArgs {
+    /// The instances.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
     #[command(flatten)]
     many: Many,
     #[command(flatten)]
@@ -117,6 +131,20 @@ impl SuspendArgs {
             }
             apply::<ResumeWorkflow>(&client_args, context, id, &query, "goes on").await?;
         }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl CancelArgs {
+    pub(super) async fn run(self, context: &Context) -> Outcome {
+        let Self { ids, many, client_args } = self;
+        let Some(id) = many.single(&ids) else {
+            let mut options = Options::default();
+            options.query.event = Some(CANCEL.to_owned()).into();
+            return many.run(Verb::Raise, ids, options, &client_args, context).await;
+        };
+        let query = Default::default();
+        apply::<CancelWorkflow>(&client_args, context, id, &query, "is being cancelled").await?;
         Ok(ExitCode::SUCCESS)
     }
 }

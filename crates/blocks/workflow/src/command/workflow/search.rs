@@ -6,6 +6,7 @@ use super::{
     filter::{Pages, Search, warn},
 };
 use crate::api::{
+    functions::{GetWorkflowTurns, WorkflowTurns},
     http::{GetWorkflow, GetWorkflowHistory},
     messages::{ListedWorkflow, WorkflowFailure, WorkflowHistory, WorkflowStatus},
     parameters::AppQuery,
@@ -183,5 +184,13 @@ async fn exported(client: Client, listed: ListedWorkflow) -> Result<Option<Json>
     let history = answer::Json::<WorkflowHistory>::decode(history, &what(&id))?;
     let exported = Json::of(&instance).with("tags", Json::of(&tags));
     let exported = exported.with("recording", Json::of(&recording));
-    Ok(Some(exported.with("history", Json::of(&history.events))))
+    let exported = exported.with("history", Json::of(&history.events));
+
+    // Only durable functions have them, and a runtime before 0.5 lacks the route.
+    let turns = GetWorkflowTurns::call(&client, [COMPONENT, &id]).response().await?;
+    if turns.status.is_client_error() {
+        return Ok(Some(exported));
+    }
+    let turns = answer::Json::<WorkflowTurns>::decode(turns, &what(&id))?;
+    Ok(Some(exported.with("turns", Json::of(&turns))))
 }

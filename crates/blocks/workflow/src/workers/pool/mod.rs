@@ -3,14 +3,20 @@
 //! A worker is a stream of work items to an app. An item counts against the worker's concurrency until the worker has
 //! responded or disconnected, whether or not anybody still waits for it.
 
+mod functions;
+
+pub(crate) use functions::{AwaitedStep, Unanswered};
+
 use super::{
     budget::Memory,
+    cached::{CACHED_MAX, CachedHistories},
     class::{Class, Kind},
     permits::Permits,
     stream::WorkStream,
-    wire::{TurnRequest, Work, WorkItem},
+    wire::{Work, WorkItem},
+    worker::{Library, Purpose, Queued, Task, Worker},
 };
-use bytes::Bytes;
+use crate::functions::messages::{StepTimeouts, TurnResult};
 use foldhash::fast::RandomState;
 use outrigger_kernel::World;
 use outrigger_proto::workflows::{self as pb, workflow_action::WorkflowActionType};
@@ -29,8 +35,6 @@ pub const WORKER_CONCURRENCY: [usize; 2] = [128, 1_024];
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// After this many streams were closed over an oversized work item, the item counts as too large.
 pub(crate) const REFUSALS_MAX: u32 = 2;
-/// The maximum number of instances for which a worker's cached history is tracked.
-const CACHED_MAX: usize = 10_000;
 /// Added to the number of an activity while one of an earlier run with the same number is in flight, so that workers
 /// that return no token cannot mix up their results.
 const NUMBER_OFFSET: i32 = 1 << 24;
@@ -64,20 +68,6 @@ struct Subject {
     activity: Option<i32>,
 }
 
-struct Worker {
-    number: u64,
-    items: mpsc::Sender<(WorkItem, Option<Memory>)>,
-    connection: Weak<()>,
-    keeps_history: bool,
-    returns_tokens: bool,
-    concurrency: [usize; 2],
-    in_flight: [usize; 2],
-    /// For each instance, the run id and the number of events that the worker has cached.
-    cached: HashMap<String, (String, usize), RandomState>,
-    /// The activities that the worker has reported as unknown.
-    lacks: HashSet<String>,
-}
-
 /// A work item that a worker has in flight.
 struct InFlight {
     worker: u64,
@@ -86,6 +76,8 @@ struct InFlight {
     bytes: usize,
     /// Whether it counts against the limit of the process without a reservation.
     is_overdue: bool,
+    /// Notified by each heartbeat of a step that must have some.
+    heartbeat: Option<Arc<Notify>>,
     response: oneshot::Sender<Response>,
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
 }
@@ -101,6 +93,7 @@ pub(crate) struct Load {
 pub(crate) enum Response {
     Turn(pb::WorkflowResponse),
     Activity(pb::ActivityResponse),
+    Function(TurnResult),
 }
 
 /// Why the stream of a worker has ended, as far as one of its items is concerned.
@@ -117,8 +110,15 @@ pub(crate) enum Disconnect {
 /// A work item that has been sent. Its response is accepted after a disconnect too, until this is dropped.
 pub(crate) struct Sent {
     workers: Arc<Workers>,
-    token: u64,
+    pub(crate) token: u64,
     pub(crate) worker: u64,
+    /// Whether that is a worker of durable functions.
+    pub(crate) has_functions: bool,
+    /// Whether such a worker was expected to have the instance in its cache.
+    pub(crate) was_cached: bool,
+    /// What such a worker has declared for the step.
+    pub(crate) timeouts: StepTimeouts,
+    pub(crate) heartbeat: Option<Arc<Notify>>,
     /// The size of its message.
     pub(crate) bytes: usize,
     /// Alive while the worker may be finishing its work, although it has closed its stream.
@@ -149,18 +149,22 @@ impl Ticket {
     }
 }
 
-/// A turn before it is tailored to a worker's history cache.
-#[derive(Clone, Debug)]
-pub(crate) struct Task {
-    pub(crate) request: TurnRequest,
-    /// The whole history. Only the part that the worker lacks is sent.
-    pub(crate) past: Arc<Vec<Bytes>>,
-}
-
 /// The workers that may get a turn.
 #[derive(Clone, Copy)]
 pub(crate) enum Recipient<'a> {
-    Any { preferred: Option<u64>, except: &'a [u64] },
+    Any {
+        preferred: Option<u64>,
+        except: &'a [u64],
+    },
+    /// The same among the workers of durable functions.
+    Functions {
+        preferred: u64,
+        except: &'a [u64],
+    },
+    /// The same among the others.
+    Sdks {
+        except: &'a [u64],
+    },
     Only(u64),
 }
 
@@ -170,12 +174,20 @@ impl Recipient<'_> {
     fn admits(self, worker: &Worker) -> bool {
         match self {
             Self::Any { except, .. } => !except.contains(&worker.number),
+            Self::Functions { except, .. } => {
+                worker.has_functions() && !except.contains(&worker.number)
+            }
+            Self::Sdks { except } => !worker.has_functions() && !except.contains(&worker.number),
             Self::Only(number) => worker.number == number,
         }
     }
 
     fn prefers(self, worker: &Worker) -> bool {
-        matches!(self, Self::Any { preferred: Some(number), .. } if number == worker.number)
+        match self {
+            Self::Any { preferred, .. } => preferred == Some(worker.number),
+            Self::Functions { preferred, .. } => preferred == worker.number,
+            Self::Sdks { .. } | Self::Only(_) => false,
+        }
     }
 }
 
@@ -317,9 +329,11 @@ impl Workers {
                 return None;
             }
             let worker = state.choose(&ticket.class, recipient)?;
-            let work = state.worker(worker)?.turn(task);
+            let (request, after) = state.worker(worker)?.turn(task);
+            let purpose = task.purpose.clone();
+            let queued = Queued { after, purpose, ..Queued::of(Work::Turn(request), None) };
             let about = (subject.clone(), String::new());
-            self.send(&mut state, &mut ticket.reservation, worker, about, (work, None)).map(Some)
+            self.send(&mut state, &mut ticket.reservation, worker, about, queued).map(Some)
         };
         self.when(send).await
     }
@@ -340,8 +354,8 @@ impl Workers {
             subject.activity = Some(request.task_id);
         }
         let worker = state.choose(&ticket.class, Recipient::ANY)?;
-        let work = (Work::Activity(request), ticket.memory.take());
-        self.send(&mut state, &mut ticket.reservation, worker, (subject, run), work)
+        let queued = Queued::of(Work::Activity(request), ticket.memory.take());
+        self.send(&mut state, &mut ticket.reservation, worker, (subject, run), queued)
     }
 
     fn send(
@@ -350,15 +364,24 @@ impl Workers {
         reservation: &mut Reservation,
         worker: u64,
         (subject, run): (Subject, String),
-        (work, memory): (Work, Option<Memory>),
+        mut queued: Queued,
     ) -> Option<Sent> {
         let token = state.next;
         let kind = reservation.kind as usize;
-        let item = WorkItem { work: Some(work), completion_token: hexadecimal(token) };
-        let bytes = item.encoded_len();
+        queued.item.completion_token = hexadecimal(token);
         let chosen = state.worker(worker)?;
+        let has_functions = chosen.has_functions();
+        // The workers of durable functions accept messages of any size.
+        let bytes = if has_functions { 0 } else { queued.item.encoded_len() };
+        let was_cached = queued.after.is_some();
+        let timeouts = match &queued.item.work {
+            Some(Work::Activity(request)) => chosen.timeouts_of(&request.name),
+            _ => StepTimeouts::default(),
+        };
+        let heartbeat = timeouts.heartbeat_ms.map(|_| Arc::new(Notify::new()));
+
         // The channel holds the worker's full concurrency, so sending fails only if it is closed.
-        chosen.items.try_send((item, memory)).ok()?;
+        chosen.items.try_send(queued).ok()?;
         chosen.in_flight[kind] += 1;
 
         let connection = Weak::clone(&chosen.connection);
@@ -375,6 +398,7 @@ impl Workers {
             run,
             bytes,
             is_overdue: false,
+            heartbeat: heartbeat.clone(),
             response: responder,
             on_disconnect,
         };
@@ -383,6 +407,10 @@ impl Workers {
             workers: Arc::clone(self),
             token,
             worker,
+            has_functions,
+            was_cached,
+            timeouts,
+            heartbeat,
             bytes,
             connection,
             response,
@@ -397,6 +425,7 @@ impl Workers {
             Response::Activity(activity) => {
                 (&activity.instance_id, Some(activity.task_id), &activity.completion_token)
             }
+            Response::Function(_) => return false,
         };
 
         let mut state = self.state.lock();
@@ -419,20 +448,13 @@ impl Workers {
             };
             // A worker drops its cached history when the run ends.
             if matches!(&response, Response::Turn(turn) if turn.actions.iter().any(is_end)) {
-                worker.cached.remove(instance);
+                worker.forget(instance);
             }
         }
 
         drop(state);
         self.changed.notify_waiters();
         item.response.send(response).is_ok()
-    }
-
-    /// Has the next turn of `instance` carry its whole history, whatever a worker has cached.
-    pub(crate) fn forget_history(&self, instance: &str) {
-        for worker in &mut self.state.lock().workers {
-            worker.cached.remove(instance);
-        }
     }
 
     /// Records that `worker` does not know the activity `name`. Returns whether another one may.
@@ -454,6 +476,24 @@ impl Workers {
         on_end: impl FnOnce() + Send + 'static,
     ) -> WorkStream {
         let can = |wanted: pb::WorkerCapability| capabilities.contains(&wanted.into());
+        let library = if can(pb::WorkerCapability::StatefulHistory) {
+            Library::CachingSdk(CachedHistories::default())
+        } else {
+            Library::Sdk
+        };
+        let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
+        self.add(library, concurrency, connection, pinged, on_end).1
+    }
+
+    /// Returns the number of the new worker, and its stream.
+    fn add(
+        self: &Arc<Self>,
+        library: Library,
+        concurrency: [usize; 2],
+        connection: Weak<()>,
+        pinged: Option<&Arc<dyn World>>,
+        on_end: impl FnOnce() + Send + 'static,
+    ) -> (u64, WorkStream) {
         let (items, receiver) = mpsc::channel(concurrency.iter().sum());
         let mut state = self.state.lock();
         let number = state.next;
@@ -462,25 +502,25 @@ impl Workers {
             number,
             items,
             connection,
-            keeps_history: can(pb::WorkerCapability::StatefulHistory),
-            returns_tokens: false,
+            returns_tokens: matches!(library, Library::Functions(..)),
+            library,
             concurrency,
             in_flight: [0; 2],
-            cached: HashMap::default(),
             lacks: HashSet::new(),
         });
         drop(state);
         self.changed.notify_waiters();
 
         let workers = Arc::clone(self);
-        let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
-        WorkStream::new(receiver, pinged, move || {
+        let stream = WorkStream::new(receiver, pinged, move || {
             workers.disconnect(number);
             on_end();
-        })
+        });
+        (number, stream)
     }
 
-    fn disconnect(&self, number: u64) {
+    /// Gives the worker no more work. Its stream ends after the items that it has been given.
+    pub(crate) fn disconnect(&self, number: u64) {
         let mut state = self.state.lock();
         state.workers.retain(|worker| worker.number != number);
         let is_too_large =
@@ -504,43 +544,15 @@ impl Workers {
     }
 }
 
-impl Worker {
-    fn room(&self, kind: Kind) -> usize {
-        self.concurrency[kind as usize].saturating_sub(self.in_flight[kind as usize])
-    }
-
-    /// The turn with the part of the history that this worker has not cached.
-    fn turn(&mut self, task: &Task) -> Work {
-        let mut request = task.request.clone();
-        let run = task.request.execution_id.as_deref().unwrap_or_default();
-        let cached = self.cached.get(&request.instance_id).filter(|(cached, _)| cached == run);
-        // A replay check has less than the worker has cached. It is sent whole, and replaces the cache.
-        let cached = cached.map(|(_, events)| *events).filter(|events| *events <= task.past.len());
-        let cached = cached.unwrap_or(0);
-        request.past_events = task.past[cached..].to_vec();
-        if cached > 0 {
-            let event_count = i32::try_from(cached).unwrap_or(i32::MAX);
-            request.cached_history = Some(pb::CachedHistory { event_count });
-        }
-
-        if self.keeps_history {
-            if self.cached.len() >= CACHED_MAX {
-                self.cached.clear();
-            }
-            match self.cached.get_mut(&request.instance_id) {
-                Some((cached_run, events)) if cached_run == run => *events = task.past.len(),
-                _ => drop(
-                    self.cached
-                        .insert(request.instance_id.clone(), (run.to_owned(), task.past.len())),
-                ),
-            }
-        }
-        Work::Turn(request)
+impl Queued {
+    fn of(work: Work, memory: Option<Memory>) -> Self {
+        let item = WorkItem { work: Some(work), completion_token: String::new() };
+        Self { item, after: None, purpose: Purpose::Turn, _memory: memory }
     }
 }
 
 /// `number` as `{:x}` writes it, without the cost of a formatter.
-fn hexadecimal(number: u64) -> String {
+pub(crate) fn hexadecimal(number: u64) -> String {
     let digits = number.checked_ilog2().unwrap_or(0) / 4 + 1;
     let digit =
         |place: u32| char::from(b"0123456789abcdef"[(number >> (4 * place)) as usize & 0xf]);
@@ -571,6 +583,15 @@ impl Sent {
         if let Some(item) = state.in_flight.get_mut(&self.token) {
             item.is_overdue = true;
             state.reserved[Kind::Activity as usize] += 1;
+        }
+    }
+
+    /// Waits for the result of a worker of durable functions.
+    pub(crate) async fn function_result(&mut self) -> Result<TurnResult, Disconnect> {
+        tokio::select! {
+            biased;
+            Ok(Response::Function(result)) = &mut self.response => Ok(result),
+            _ = &mut self.disconnect => Err(Disconnect::Gone),
         }
     }
 }
