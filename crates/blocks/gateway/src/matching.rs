@@ -78,7 +78,8 @@ fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
 /// The patterns that cover `host`, the most specific first.
 pub(crate) fn patterns(host: &str) -> impl Iterator<Item = &str> {
     let dots = host.bytes().enumerate().filter(|(_, byte)| *byte == b'.');
-    std::iter::once(host).chain(dots.map(|(at, _)| &host[at..])).chain([""])
+    let any_host = if host.is_empty() { None } else { Some("") };
+    std::iter::once(host).chain(dots.map(|(at, _)| &host[at..])).chain(any_host)
 }
 
 /// Those [`patterns`] that may be among the `known` ones. Often no host is named at all, and then one look-up is enough.

@@ -138,6 +138,10 @@ impl Row {
         let first = route.versions.first().unwrap_or(&version);
         let template = format!("/{first}/{}", route.path.replace(['?', '*', '+'], ""));
         let (name, rest) = cut(route.path);
+        assert!(
+            rest.matches('{').count() <= PLACEHOLDERS_MAX,
+            "{template} has too many placeholders"
+        );
         Self { route, version, api: route.api.unwrap_or(name), template, segments: segments(rest) }
     }
 }
