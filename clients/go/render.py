@@ -15,31 +15,43 @@ OPERATIONS = [
     "AwaitProjection",
     "CancelSaga",
     "DeleteState",
+    "ExecuteActorStateTransaction",
     "ExecuteStateTransaction",
+    "GetActorState",
     "GetCounter",
     "GetMetadata",
     "GetState",
     "GetWorkflow",
+    "InvokeActor",
     "InvokeService",
     "ListState",
     "PublishEvent",
     "QueryStateAlpha1",
     "RaiseEventWorkflow",
     "ReadStream",
+    "RegisterActorReminder",
+    "RegisterActorTimer",
     "RenewLock",
     "SaveState",
     "StartSaga",
     "TryLockAlpha1",
     "UnlockAlpha1",
+    "UnregisterActorReminder",
+    "UnregisterActorTimer",
 ]
 # The client reads one field of this large response.
 ROUTE_ONLY = {"GetMetadata"}
+# A timer has the same body as a reminder.
+ROUTE_ONLY |= {"RegisterActorTimer"}
 # The names of the objects that the document does not name, by their type and field.
 INLINE_NAMES = {
     "AppendToStreamBody.events": "NewStreamEvent",
     "AppendToStreamBody.state": "AppendState",
+    "ExecuteActorStateTransactionItem.request": "ActorChange",
     "ExecuteStateTransactionBody.operations": "Operation",
     "Operation.request": "SaveStateItem",
+    "RegisterActorReminderBody.failurePolicy": "FailurePolicy",
+    "FailurePolicy.constant": "ConstantRetries",
     "SaveStateItem.options": "WriteOptions",
 }
 SCALARS = {"string": "string", "boolean": "bool", "number": "float64"}
@@ -106,6 +118,7 @@ class Types:
 
 def route(name: str, operation: Schema) -> str:
     method, path = operation["method"], operation["path"]
+    path = path.replace("{type}", "{actorType}")  # `type` is a keyword.
     parameters = ", ".join(re.findall(r"{(\w+)}", path))
     expression = re.sub(r"{(\w+)}", r'" + Escape(\1) + "', f'"{path}"').removesuffix(' + ""')
     return (

@@ -31,8 +31,16 @@ def delete_state(store: str, key: str) -> Route:
     return Route("DELETE", f"/v1.0/state/{segment(store)}/{segment(key)}")
 
 
+def execute_actor_state_transaction(type: str, id: str) -> Route:
+    return Route("POST", f"/v1.0/actors/{segment(type)}/{segment(id)}/state")
+
+
 def execute_state_transaction(store: str) -> Route:
     return Route("POST", f"/v1.0/state/{segment(store)}/transaction")
+
+
+def get_actor_state(type: str, id: str, key: str) -> Route:
+    return Route("GET", f"/v1.0/actors/{segment(type)}/{segment(id)}/state/{segment(key)}")
 
 
 def get_counter(store: str, key: str) -> Route:
@@ -49,6 +57,10 @@ def get_state(store: str, key: str) -> Route:
 
 def get_workflow(component: str, id: str) -> Route:
     return Route("GET", f"/v1.0/workflows/{segment(component)}/{segment(id)}")
+
+
+def invoke_actor(type: str, id: str, method: str) -> Route:
+    return Route("POST", f"/v1.0/actors/{segment(type)}/{segment(id)}/method/{segment(method)}")
 
 
 def invoke_service(app: str, path: str) -> Route:
@@ -75,6 +87,14 @@ def read_stream(pubsub: str, topic: str, stream: str) -> Route:
     return Route("GET", f"/v1.0-alpha1/streams/{segment(pubsub)}/{segment(topic)}/{segment(stream)}")
 
 
+def register_actor_reminder(type: str, id: str, name: str) -> Route:
+    return Route("POST", f"/v1.0/actors/{segment(type)}/{segment(id)}/reminders/{segment(name)}")
+
+
+def register_actor_timer(type: str, id: str, name: str) -> Route:
+    return Route("POST", f"/v1.0/actors/{segment(type)}/{segment(id)}/timers/{segment(name)}")
+
+
 def renew_lock(store: str) -> Route:
     return Route("POST", f"/v1.0-alpha1/lock/{segment(store)}/renew")
 
@@ -93,6 +113,14 @@ def try_lock(store: str) -> Route:
 
 def unlock(store: str) -> Route:
     return Route("POST", f"/v1.0-alpha1/unlock/{segment(store)}")
+
+
+def unregister_actor_reminder(type: str, id: str, name: str) -> Route:
+    return Route("DELETE", f"/v1.0/actors/{segment(type)}/{segment(id)}/reminders/{segment(name)}")
+
+
+def unregister_actor_timer(type: str, id: str, name: str) -> Route:
+    return Route("DELETE", f"/v1.0/actors/{segment(type)}/{segment(id)}/timers/{segment(name)}")
 
 
 class AddToCounterBody(TypedDict):
@@ -120,6 +148,18 @@ class AppendToStreamBody(TypedDict):
 
 class Counter(TypedDict):
     value: int
+
+
+class ExecuteActorStateTransactionItemRequest(TypedDict):
+    etag: NotRequired[str]
+    key: NotRequired[str]
+    metadata: NotRequired[dict[str, str]]
+    value: NotRequired[Any]
+
+
+class ExecuteActorStateTransactionItem(TypedDict):
+    operation: NotRequired[str]
+    request: NotRequired[ExecuteActorStateTransactionItemRequest]
 
 
 class ExecuteStateTransactionOperationsItemRequestOptions(TypedDict):
@@ -150,6 +190,26 @@ class LockResponse(TypedDict):
     expiresAt: NotRequired[str | None]
     fencingToken: NotRequired[int | None]
     success: bool
+
+
+class RegisterActorReminderFailurepolicyConstant(TypedDict):
+    interval: NotRequired[Any]
+    maxRetries: NotRequired[Any]
+
+
+class RegisterActorReminderFailurepolicy(TypedDict):
+    constant: NotRequired[RegisterActorReminderFailurepolicyConstant]
+    drop: NotRequired[dict[str, Any]]
+
+
+class RegisterActorReminderBody(TypedDict):
+    callback: NotRequired[str]
+    data: NotRequired[Any]
+    dueTime: NotRequired[str]
+    failurePolicy: NotRequired[RegisterActorReminderFailurepolicy]
+    overwrite: NotRequired[bool]
+    period: NotRequired[str]
+    ttl: NotRequired[str]
 
 
 class RenewLockBody(TypedDict):

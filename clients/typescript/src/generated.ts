@@ -27,9 +27,19 @@ export const deleteState = (store: string, key: string): Route => ({
   path: `/v1.0/state/${segment(store)}/${segment(key)}`,
 });
 
+export const executeActorStateTransaction = (type: string, id: string): Route => ({
+  method: "POST",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/state`,
+});
+
 export const executeStateTransaction = (store: string): Route => ({
   method: "POST",
   path: `/v1.0/state/${segment(store)}/transaction`,
+});
+
+export const getActorState = (type: string, id: string, key: string): Route => ({
+  method: "GET",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/state/${segment(key)}`,
 });
 
 export const getCounter = (store: string, key: string): Route => ({
@@ -50,6 +60,11 @@ export const getState = (store: string, key: string): Route => ({
 export const getWorkflow = (component: string, id: string): Route => ({
   method: "GET",
   path: `/v1.0/workflows/${segment(component)}/${segment(id)}`,
+});
+
+export const invokeActor = (type: string, id: string, method: string): Route => ({
+  method: "POST",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/method/${segment(method)}`,
 });
 
 export const invokeService = (app: string, path: string): Route => ({
@@ -82,6 +97,16 @@ export const readStream = (pubsub: string, topic: string, stream: string): Route
   path: `/v1.0-alpha1/streams/${segment(pubsub)}/${segment(topic)}/${segment(stream)}`,
 });
 
+export const registerActorReminder = (type: string, id: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/reminders/${segment(name)}`,
+});
+
+export const registerActorTimer = (type: string, id: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/timers/${segment(name)}`,
+});
+
 export const renewLock = (store: string): Route => ({
   method: "POST",
   path: `/v1.0-alpha1/lock/${segment(store)}/renew`,
@@ -105,6 +130,16 @@ export const tryLockAlpha1 = (store: string): Route => ({
 export const unlockAlpha1 = (store: string): Route => ({
   method: "POST",
   path: `/v1.0-alpha1/unlock/${segment(store)}`,
+});
+
+export const unregisterActorReminder = (type: string, id: string, name: string): Route => ({
+  method: "DELETE",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/reminders/${segment(name)}`,
+});
+
+export const unregisterActorTimer = (type: string, id: string, name: string): Route => ({
+  method: "DELETE",
+  path: `/v1.0/actors/${segment(type)}/${segment(id)}/timers/${segment(name)}`,
 });
 
 export type ActorCount = {
@@ -167,6 +202,16 @@ export type Counter = {
   value: number | bigint;
 };
 
+export type ExecuteActorStateTransactionItem = {
+  operation?: string;
+  request?: {
+    etag?: string;
+    key?: string;
+    metadata?: Record<string, string>;
+    value?: unknown;
+  };
+};
+
 export type ExecuteStateTransactionBody = {
   metadata?: Record<string, string>;
   operations?: Array<{
@@ -214,6 +259,38 @@ export type NamedResource = {
 export type ParentWorkflow = {
   appID: string;
   instanceID: string;
+};
+
+export type RegisterActorReminderBody = {
+  callback?: string;
+  data?: unknown;
+  dueTime?: string;
+  failurePolicy?: {
+    constant?: {
+      interval?: unknown;
+      maxRetries?: unknown;
+    };
+    drop?: Record<string, unknown>;
+  };
+  overwrite?: boolean;
+  period?: string;
+  ttl?: string;
+};
+
+export type RegisterActorTimerBody = {
+  callback?: string;
+  data?: unknown;
+  dueTime?: string;
+  failurePolicy?: {
+    constant?: {
+      interval?: unknown;
+      maxRetries?: unknown;
+    };
+    drop?: Record<string, unknown>;
+  };
+  overwrite?: boolean;
+  period?: string;
+  ttl?: string;
 };
 
 export type RenewLockBody = {

@@ -29,9 +29,19 @@ func DeleteState(store, key string) Route {
 	return Route{"DELETE", "/v1.0/state/" + Escape(store) + "/" + Escape(key)}
 }
 
+// ExecuteActorStateTransaction is POST /v1.0/actors/{actorType}/{id}/state.
+func ExecuteActorStateTransaction(actorType, id string) Route {
+	return Route{"POST", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/state"}
+}
+
 // ExecuteStateTransaction is POST /v1.0/state/{store}/transaction.
 func ExecuteStateTransaction(store string) Route {
 	return Route{"POST", "/v1.0/state/" + Escape(store) + "/transaction"}
+}
+
+// GetActorState is GET /v1.0/actors/{actorType}/{id}/state/{key}.
+func GetActorState(actorType, id, key string) Route {
+	return Route{"GET", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/state/" + Escape(key)}
 }
 
 // GetCounter is GET /v1.0-alpha1/counters/{store}/{key}.
@@ -52,6 +62,11 @@ func GetState(store, key string) Route {
 // GetWorkflow is GET /v1.0/workflows/{component}/{id}.
 func GetWorkflow(component, id string) Route {
 	return Route{"GET", "/v1.0/workflows/" + Escape(component) + "/" + Escape(id)}
+}
+
+// InvokeActor is POST /v1.0/actors/{actorType}/{id}/method/{method}.
+func InvokeActor(actorType, id, method string) Route {
+	return Route{"POST", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/method/" + Escape(method)}
 }
 
 // InvokeService is POST /v1.0/invoke/{app}/method/{path}.
@@ -84,6 +99,16 @@ func ReadStream(pubsub, topic, stream string) Route {
 	return Route{"GET", "/v1.0-alpha1/streams/" + Escape(pubsub) + "/" + Escape(topic) + "/" + Escape(stream)}
 }
 
+// RegisterActorReminder is POST /v1.0/actors/{actorType}/{id}/reminders/{name}.
+func RegisterActorReminder(actorType, id, name string) Route {
+	return Route{"POST", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/reminders/" + Escape(name)}
+}
+
+// RegisterActorTimer is POST /v1.0/actors/{actorType}/{id}/timers/{name}.
+func RegisterActorTimer(actorType, id, name string) Route {
+	return Route{"POST", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/timers/" + Escape(name)}
+}
+
 // RenewLock is POST /v1.0-alpha1/lock/{store}/renew.
 func RenewLock(store string) Route {
 	return Route{"POST", "/v1.0-alpha1/lock/" + Escape(store) + "/renew"}
@@ -107,6 +132,27 @@ func TryLockAlpha1(store string) Route {
 // UnlockAlpha1 is POST /v1.0-alpha1/unlock/{store}.
 func UnlockAlpha1(store string) Route {
 	return Route{"POST", "/v1.0-alpha1/unlock/" + Escape(store)}
+}
+
+// UnregisterActorReminder is DELETE /v1.0/actors/{actorType}/{id}/reminders/{name}.
+func UnregisterActorReminder(actorType, id, name string) Route {
+	return Route{"DELETE", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/reminders/" + Escape(name)}
+}
+
+// UnregisterActorTimer is DELETE /v1.0/actors/{actorType}/{id}/timers/{name}.
+func UnregisterActorTimer(actorType, id, name string) Route {
+	return Route{"DELETE", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/timers/" + Escape(name)}
+}
+
+type ActorChange struct {
+	// The etag that the key must have.
+	ETag string `json:"etag,omitempty"`
+	// The key.
+	Key string `json:"key,omitempty"`
+	// `ttlInSeconds` sets a lifetime.
+	Metadata map[string]string `json:"metadata,omitempty"`
+	// The new value.
+	Value json.RawMessage `json:"value,omitempty"`
 }
 
 type AddToCounterBody struct {
@@ -145,9 +191,23 @@ type BulkStateItem struct {
 	Metadata map[string]string `json:"metadata,omitempty"`
 }
 
+type ConstantRetries struct {
+	// The pause between attempts, such as `5s`.
+	Interval json.RawMessage `json:"interval,omitempty"`
+	// The most retries; without it there is no limit.
+	MaxRetries json.RawMessage `json:"maxRetries,omitempty"`
+}
+
 type Counter struct {
 	// The sum of its additions.
 	Value int64 `json:"value"`
+}
+
+type ExecuteActorStateTransactionItem struct {
+	// `upsert` or `delete`.
+	Operation string `json:"operation,omitempty"`
+	// What it changes.
+	Request *ActorChange `json:"request,omitempty"`
 }
 
 type ExecuteStateTransactionBody struct {
@@ -155,6 +215,13 @@ type ExecuteStateTransactionBody struct {
 	Metadata map[string]string `json:"metadata,omitempty"`
 	// Its steps, in order.
 	Operations []Operation `json:"operations,omitempty"`
+}
+
+type FailurePolicy struct {
+	// A failed call is repeated at a constant interval.
+	Constant *ConstantRetries `json:"constant,omitempty"`
+	// A failed call is not repeated.
+	Drop map[string]json.RawMessage `json:"drop,omitempty"`
 }
 
 type LockResponse struct {
@@ -191,6 +258,23 @@ type ParentWorkflow struct {
 	AppID string `json:"appID"`
 	// The id of the instance.
 	InstanceID string `json:"instanceID"`
+}
+
+type RegisterActorReminderBody struct {
+	// For a timer: the method that the SDK runs.
+	Callback string `json:"callback,omitempty"`
+	// What the actor is given.
+	Data json.RawMessage `json:"data,omitempty"`
+	// The first call: a time, or how long it is until then. By default it is now.
+	DueTime string `json:"dueTime,omitempty"`
+	// For a reminder: what happens when a call fails.
+	FailurePolicy *FailurePolicy `json:"failurePolicy,omitempty"`
+	// For a reminder: whether it replaces one of the same name, as it does by default.
+	Overwrite bool `json:"overwrite,omitempty"`
+	// The interval, such as `30s`, or `R5/PT30S` for five calls. Without it there is one call.
+	Period string `json:"period,omitempty"`
+	// When it ends: a time, or a duration from its first call.
+	Ttl string `json:"ttl,omitempty"`
 }
 
 type RenewLockBody struct {
