@@ -18,6 +18,7 @@ REPLACEMENTS = {
     r"\bAbstractAsyncContextManager\b": "AbstractContextManager",
     r"\b__a(enter|exit)__\b": r"__\1__",
     r"\basync_client\b": "client",
+    r"\bscenario_app\.async_": "scenario_app.sync_",
     r"\b_async\b": "_sync",
     r"\b_tasks\b": "_threads",
 }
@@ -32,7 +33,7 @@ def translate(source: Path) -> str:
 
 
 def main(arguments: list[str]) -> None:
-    for source in [*ROOT.glob("outrigger/_async/*.py"), ROOT / "scenario_app/async_app.py"]:
+    for source in [*ROOT.glob("outrigger/_async/*.py"), *ROOT.glob("scenario_app/async_*.py")]:
         output = ROOT / str(source.relative_to(ROOT)).replace("async", "sync")
         if "--check" not in arguments:
             output.write_text(translate(source), encoding="utf-8")

@@ -3,6 +3,7 @@
 `outrigger.fastapi` has the adapter for FastAPI, and `outrigger.testing` the test runtime.
 """
 
+from outrigger._async.actors import AsyncActor
 from outrigger._async.client import AsyncClient
 from outrigger._async.counters import AsyncCounters
 from outrigger._async.locks import AsyncLock
@@ -22,6 +23,7 @@ from outrigger._errors import (
     TimedOut,
 )
 from outrigger._models import Appended, Entry, Event, NewEvent, SagaStatus, StreamEvent
+from outrigger._sync.actors import Actor
 from outrigger._sync.client import Client
 from outrigger._sync.counters import Counters
 from outrigger._sync.locks import Lock
@@ -31,7 +33,9 @@ from outrigger._sync.streams import Stream
 from outrigger._sync.transactions import Transaction
 
 __all__ = [
+    "Actor",
     "Appended",
+    "AsyncActor",
     "AsyncClient",
     "AsyncCounters",
     "AsyncLock",

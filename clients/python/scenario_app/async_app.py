@@ -21,6 +21,7 @@ from outrigger import (
     StreamEvent,
 )
 from outrigger.fastapi import Outrigger
+from scenario_app.async_actors import add_actors
 
 Json = dict[str, Any]
 
@@ -36,6 +37,7 @@ ERROR_KINDS = {
 app = FastAPI()
 outrigger = Outrigger(app)
 client = outrigger.async_client
+add_actors(app, outrigger)
 
 
 class Payment(BaseModel):

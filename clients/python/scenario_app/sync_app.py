@@ -22,6 +22,7 @@ from outrigger import (
     StreamEvent,
 )
 from outrigger.fastapi import Outrigger
+from scenario_app.sync_actors import add_actors
 
 Json = dict[str, Any]
 
@@ -37,6 +38,7 @@ ERROR_KINDS = {
 app = FastAPI()
 outrigger = Outrigger(app)
 client = outrigger.client
+add_actors(app, outrigger)
 
 
 class Payment(BaseModel):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from outrigger import _wire, _writes
+from outrigger._async.actors import A, proxy
 from outrigger._async.api import NO_BODY, AsyncApi
 from outrigger._async.locks import AsyncLock, hold
 from outrigger._async.sagas import AsyncSagas
@@ -106,6 +107,17 @@ class AsyncClient(AsyncScope):
                 body=response.json_or_text(),
             )
         return convert(response.json_or_text(), kind)
+
+    def actor(self, kind: type[A], id: str, *, idempotency_key: str | None = None) -> A:
+        """A proxy whose methods call the actor `id` of the class `kind`.
+
+        With `idempotency_key`, each method has its effect once, however often it is called.
+        """
+        headers = {}
+        if idempotency_key is not None:
+            key = _writes.required(idempotency_key, "the idempotency key")
+            headers["idempotency-key"] = quote(key, safe=KEY_PUNCTUATION)
+        return proxy(self._api, kind, id, headers)
 
     def lock(
         self, name: str, *, ttl: Duration = 30, wait: Duration = 30, lock_store: str | None = None

@@ -15,6 +15,7 @@ from outrigger import AsyncClient, CallFailed, Client, Event, OutriggerError, Re
 from outrigger._async.deliveries import AsyncDeliveries
 from outrigger._ids import combine
 from outrigger._sync.deliveries import Deliveries
+from outrigger.fastapi._actors import ActorClass, ActorRoutes
 from outrigger.fastapi._middleware import Middleware
 from outrigger.fastapi._once import Handler, once_endpoint
 
@@ -39,9 +40,15 @@ class Outrigger:
         self.async_client = AsyncClient(**options)
         self._app = app
         self._subscriptions: list[dict[str, str]] = []
+        self._actors = ActorRoutes(self._add_route, self.client, self.async_client)
         app.add_middleware(Middleware, public_paths=public_paths)
         app.exception_handler(Rejected)(_refuse)
         app.exception_handler(OutriggerError)(_fail)
+
+    def actor(self, kind: ActorClass) -> ActorClass:
+        """Hosts a subclass of `Actor` or `AsyncActor`. The name of the class is the actor type."""
+        self._actors.add(kind)
+        return kind
 
     def once(self, handler: Handler) -> Handler:
         """Makes a handler with a parameter `tx` commit once for each `Idempotency-Key`.
