@@ -19,6 +19,7 @@ import {
   type Transaction,
 } from "outrigger-client";
 import { sendJson, Service } from "outrigger-client/express";
+import { applyOrder, Wallet } from "./actors.mjs";
 
 type Integer = number | bigint;
 interface Amount {
@@ -169,5 +170,8 @@ route<{ id: string; signal: string; data: unknown }>("/saga/signal", ({ id, sign
   client.sagas.signal(id, signal, data),
 );
 route<{ id: string }>("/saga/result", async ({ id }) => ({ output: await client.sagas.wait(id) }));
+
+service.actor(Wallet);
+route("/wallet", applyOrder(client));
 
 service.listen();

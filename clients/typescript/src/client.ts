@@ -1,3 +1,5 @@
+import type { Actor, ActorClass } from "./actor.js";
+import { type ActorCallOptions, type ActorProxy, actorProxy } from "./actor-proxy.js";
 import { Counters } from "./counters.js";
 import { CallFailed, checkNotEmpty } from "./errors.js";
 import { publishMetadata, type PublishOptions } from "./events.js";
@@ -109,6 +111,17 @@ export class Client {
       response,
       details,
     );
+  }
+
+  /** A proxy whose methods call the actor `id` of a class. They throw `Rejected` or `CallFailed`. */
+  actor<A extends Actor<unknown>>(
+    type: ActorClass<A>,
+    id: string,
+    { idempotencyKey }: ActorCallOptions = {},
+  ): ActorProxy<A> {
+    checkNotEmpty(idempotencyKey, "the idempotency key");
+    const headers = { "idempotency-key": idempotencyKey && headerText(idempotencyKey) };
+    return actorProxy(this.#transport, type, id, headers);
   }
 
   /** Commits the writes and events of `work` together. After a conflict, `work` runs again. */

@@ -1,5 +1,7 @@
 import { createServer, type Server } from "node:http";
 import type { ErrorRequestHandler, Express, Request, RequestHandler, Response } from "express";
+import type { ActorClass } from "./actor.js";
+import { ActorRoutes } from "./actor-routes.js";
 import { Client } from "./client.js";
 import { SAGA_HEADER } from "./context.js";
 import { copy } from "./copy.js";
@@ -48,6 +50,7 @@ export type OnceHandler<T> = (body: T, tx: Transaction, request: Request) => unk
 export class Service {
   readonly client: Client;
   readonly #onError: NonNullable<ServiceOptions["onError"]>;
+  readonly #actors: ActorRoutes;
   /** By route. */
   readonly #subscriptions = new Map<string, object>();
   /** The events that have reached their handlers. */
@@ -70,6 +73,12 @@ export class Service {
     app.get("/dapr/subscribe", (_request, response) => {
       sendJson(response, [...this.#subscriptions.values()]);
     });
+    this.#actors = new ActorRoutes(app, options.bodyLimit ?? DEFAULT_BODY_LIMIT, this.#onError);
+  }
+
+  /** Hosts a subclass of `Actor`. Call it before the app listens. */
+  actor(type: ActorClass): void {
+    this.#actors.add(type, this.client);
   }
 
   /**

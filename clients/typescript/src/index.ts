@@ -1,3 +1,5 @@
+export { Actor, type ActorClass, type Schedule } from "./actor.js";
+export type { ActorCallOptions, ActorProxy } from "./actor-proxy.js";
 export { type CallOptions, Client, type ClientOptions, type Components } from "./client.js";
 export type { Counters } from "./counters.js";
 export {
