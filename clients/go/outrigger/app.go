@@ -31,6 +31,7 @@ type App struct {
 	token         string
 	id            atomic.Pointer[string]
 	subscriptions []subscription
+	actorTypes    []string
 }
 
 // NewApp returns an app whose transactions commit to this state store.

@@ -5,7 +5,7 @@
 // all digits. An operation that returns a value of your type is a function, such as [Get], because
 // methods cannot have type parameters.
 //
-// For actors and for workflows in code, use the Dapr SDK beside this package.
+// For workflows in code, use the Dapr SDK beside this package.
 package outrigger
 
 import (

@@ -27,6 +27,8 @@ func main() {
 	outrigger.Subscribe(app, "careless", carelessSubscriber)
 	outrigger.Subscribe(app, "charged", countRevenue)
 	outrigger.Project(app, ledger, projectBalance)
+	outrigger.HostActor[Wallet](app)
+	app.Mount("POST /wallet", route(applyOrder))
 	for path, handler := range routes {
 		app.Mount("POST "+path, handler)
 	}

@@ -20,6 +20,7 @@ type input struct {
 	Key, Store, Prefix, ID, App, Path, Name, Stream, Signal string
 
 	Value, Filter, Body, Input, Data json.RawMessage
+	Order                            Order
 	TTLSeconds, WaitSeconds          float64
 	Amount, Cents                    int64
 	PageSize                         int

@@ -28,16 +28,24 @@ func Encode(value any) (json.RawMessage, error) {
 // all digits. Empty data gives the zero value.
 func Decode[T any](data []byte) (T, error) {
 	var value, zero T
+	if err := DecodeInto(data, &value); err != nil {
+		return zero, err
+	}
+	return value, nil
+}
+
+// DecodeInto is [Decode] for a type that is known only at run time. Empty data changes nothing.
+func DecodeInto(data []byte, pointer any) error {
 	if len(data) == 0 {
-		return zero, nil
+		return nil
 	}
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.UseNumber()
-	if err := decoder.Decode(&value); err != nil {
-		return zero, err
+	if err := decoder.Decode(pointer); err != nil {
+		return err
 	}
 	if _, err := decoder.Token(); err != io.EOF {
-		return zero, errors.New("there is more after the JSON value")
+		return errors.New("there is more after the JSON value")
 	}
-	return value, nil
+	return nil
 }
