@@ -64,3 +64,30 @@ class Rejected(OutriggerError):
     def is_final(self) -> bool:
         """False for a status such as 429, after which a retry runs the handler again."""
         return self.status not in TEMPORARY_STATUSES
+
+
+class StepFailed(OutriggerError):
+    """A step has used up its attempts, or a child workflow has failed. `cause` is the error's type.
+
+    A workflow that does not catch this pauses until it is retried or cancelled.
+    """
+
+    def __init__(self, message: str, cause: str = "") -> None:
+        super().__init__(message)
+        self.cause = cause
+
+
+class StepCancelled(OutriggerError):
+    """Raised by a heartbeat: nothing waits for this attempt any longer."""
+
+
+class InvalidValue(OutriggerError, ValueError):
+    """A value of a workflow cannot be written as JSON, is too large, or does not fit its type."""
+
+
+class WorkflowFailed(OutriggerError):
+    """The instance was cancelled or terminated, or has failed with an error."""
+
+
+class WorkflowEnded(OutriggerError):
+    """The instance has ended, and has not handled the signal or the update."""

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import SplitResult, quote, urlsplit
 
-from outrigger._errors import Conflict, LockLost, OutriggerError
+from outrigger._errors import Conflict, LockLost, OutriggerError, Rejected, WorkflowEnded
 
 DEFAULT_PORT = 3500
 READ_BYTES = 64 * 1024
@@ -39,6 +39,10 @@ def segment(text: str) -> str:
     return text.replace(".", "%2E") if text in (".", "..") else quote(text, safe="")
 
 
+class Encoded(bytes):
+    """A body that is JSON already."""
+
+
 class Route(NamedTuple):
     method: str
     path: str
@@ -67,10 +71,14 @@ class Response:
     def error(self) -> OutriggerError:
         """The error that a failed response of the runtime stands for."""
         match self.json_or_text():
+            case {"errorCode": "ERR_WORKFLOW_REQUEST_REJECTED", "message": str(message)}:
+                return Rejected(message)
             case {"errorCode": str(code), "message": str(message)}:
                 kind = OutriggerError
                 if code == "ERR_STATE_FENCED":
                     kind = LockLost
+                elif code == "ERR_WORKFLOW_ENDED":
+                    kind = WorkflowEnded
                 elif code in CONFLICT_CODES and self.status == HTTPStatus.CONFLICT:
                     kind = Conflict
                 return kind(message, code=code, status=self.status)

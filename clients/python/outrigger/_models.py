@@ -85,3 +85,14 @@ class SagaStatus:
     status: str
     output: Any
     reason: str | None
+
+
+@dataclass(frozen=True)
+class WorkflowStatus:
+    """An instance of a workflow. `status` is a word such as `RUNNING`, or `STALLED` if it is paused."""
+
+    id: str
+    name: str
+    status: str
+    custom_status: Any
+    error: str | None

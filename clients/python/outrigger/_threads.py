@@ -3,7 +3,7 @@
 import os
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from ssl import SSLContext, SSLWantReadError
 from threading import Event as Flag
@@ -49,6 +49,11 @@ class Socket:
         except OSError as error:
             return isinstance(error, (BlockingIOError, SSLWantReadError))
         return False
+
+    def shut_down(self) -> None:
+        """Wakes a thread that waits to receive."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         self._socket.close()

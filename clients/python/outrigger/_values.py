@@ -2,7 +2,7 @@
 
 import dataclasses
 import json
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cache
@@ -61,8 +61,11 @@ def _simplify(value: Any) -> Any:
             return value.isoformat()
         case Decimal() | UUID():
             return str(value)
+        case timedelta():
+            return value.total_seconds()
         case set() | frozenset():
-            return list(value)
+            # The order of a set differs from one process to the next.
+            return sorted(value, key=encode)
     raise TypeError(f"a {type(value).__name__} cannot be written as JSON")
 
 
@@ -104,6 +107,8 @@ def _build(data: Any, kind: Any) -> Any:
                 return kind(str(data))
             except ArithmeticError as error:
                 raise ValueError("the value is not a decimal number") from error
+        case int() | float() if kind is timedelta:
+            return timedelta(seconds=data)
         case int() if kind is float:
             return float(data)
     raise TypeError(f"a JSON value of the type {type(data).__name__} cannot be read as {kind}")

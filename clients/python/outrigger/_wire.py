@@ -27,6 +27,14 @@ def cancel_saga(id: str) -> Route:
     return Route("POST", f"/v1.0-alpha1/sagas/{segment(id)}/cancel")
 
 
+def cancel_workflow(component: str, id: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(id)}/cancel")
+
+
+def connect_worker() -> Route:
+    return Route("POST", "/v1.0-alpha1/workflow-workers")
+
+
 def delete_state(store: str, key: str) -> Route:
     return Route("DELETE", f"/v1.0/state/{segment(store)}/{segment(key)}")
 
@@ -59,6 +67,14 @@ def get_workflow(component: str, id: str) -> Route:
     return Route("GET", f"/v1.0/workflows/{segment(component)}/{segment(id)}")
 
 
+def get_workflow_result(component: str, id: str) -> Route:
+    return Route("GET", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(id)}/result")
+
+
+def heartbeat_step() -> Route:
+    return Route("POST", "/v1.0-alpha1/workflow-workers/heartbeat")
+
+
 def invoke_actor(type: str, id: str, method: str) -> Route:
     return Route("POST", f"/v1.0/actors/{segment(type)}/{segment(id)}/method/{segment(method)}")
 
@@ -71,12 +87,20 @@ def list_state(store: str) -> Route:
     return Route("GET", f"/v1.0-alpha1/state/{segment(store)}")
 
 
+def post_worker_results(worker: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflow-workers/{segment(worker)}/results")
+
+
 def publish_event(pubsub: str, topic: str) -> Route:
     return Route("POST", f"/v1.0/publish/{segment(pubsub)}/{segment(topic)}")
 
 
 def query_state(store: str) -> Route:
     return Route("POST", f"/v1.0-alpha1/state/{segment(store)}/query")
+
+
+def query_workflow(component: str, id: str, name: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(id)}/queries/{segment(name)}")
 
 
 def raise_event_workflow(component: str, id: str, event: str) -> Route:
@@ -103,8 +127,24 @@ def save_state(store: str) -> Route:
     return Route("POST", f"/v1.0/state/{segment(store)}")
 
 
+def signal_with_start_workflow(component: str, name: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(name)}/signalWithStart")
+
+
+def signal_workflow(component: str, id: str, name: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(id)}/signals/{segment(name)}")
+
+
 def start_saga(name: str) -> Route:
     return Route("POST", f"/v1.0-alpha1/sagas/{segment(name)}/start")
+
+
+def start_workflow(component: str, name: str) -> Route:
+    return Route("POST", f"/v1.0/workflows/{segment(component)}/{segment(name)}/start")
+
+
+def terminate_workflow(component: str, id: str) -> Route:
+    return Route("POST", f"/v1.0/workflows/{segment(component)}/{segment(id)}/terminate")
 
 
 def try_lock(store: str) -> Route:
@@ -121,6 +161,10 @@ def unregister_actor_reminder(type: str, id: str, name: str) -> Route:
 
 def unregister_actor_timer(type: str, id: str, name: str) -> Route:
     return Route("DELETE", f"/v1.0/actors/{segment(type)}/{segment(id)}/timers/{segment(name)}")
+
+
+def update_workflow(component: str, id: str, name: str) -> Route:
+    return Route("POST", f"/v1.0-alpha1/workflows/{segment(component)}/{segment(id)}/updates/{segment(name)}")
 
 
 class AddToCounterBody(TypedDict):
@@ -144,6 +188,16 @@ class AppendToStreamBody(TypedDict):
     events: list[AppendToStreamEventsItem]
     expectedVersion: NotRequired[int | None]
     state: NotRequired[AppendToStreamState | None]
+
+
+class StepTimeouts(TypedDict):
+    heartbeatMs: NotRequired[int | None]
+    totalMs: NotRequired[int | None]
+
+
+class ConnectWorkerBody(TypedDict):
+    maxSteps: NotRequired[int | None]
+    timeouts: NotRequired[dict[str, StepTimeouts]]
 
 
 class Counter(TypedDict):
@@ -185,11 +239,70 @@ class ExecuteStateTransactionBody(TypedDict):
     operations: NotRequired[list[ExecuteStateTransactionOperationsItem]]
 
 
+class HeartbeatStepBody(TypedDict):
+    key: str
+    progress: NotRequired[str | None]
+    token: str
+
+
 class LockResponse(TypedDict):
     depth: NotRequired[int | None]
     expiresAt: NotRequired[str | None]
     fencingToken: NotRequired[int | None]
     success: bool
+
+
+class CodeError(TypedDict):
+    message: str
+    permanent: NotRequired[bool]
+    stack: NotRequired[str | None]
+    type: str
+
+
+class StepResult(TypedDict):
+    error: NotRequired[CodeError | None]
+    token: str
+    value: NotRequired[str | None]
+
+
+class TurnEvent(TypedDict):
+    error: NotRequired[CodeError | None]
+    id: NotRequired[str | None]
+    name: NotRequired[str | None]
+    number: NotRequired[int | None]
+    type: str
+    value: NotRequired[str | None]
+
+
+class TurnCommand(TypedDict):
+    anyInput: NotRequired[bool]
+    app: NotRequired[str | None]
+    at: NotRequired[int | None]
+    error: NotRequired[CodeError | None]
+    id: NotRequired[str | None]
+    input: NotRequired[str | None]
+    name: str
+    number: int
+    type: str
+
+
+class TurnResult(TypedDict):
+    carried: NotRequired[list[TurnEvent]]
+    commands: NotRequired[list[TurnCommand]]
+    error: NotRequired[CodeError | None]
+    number: NotRequired[int | None]
+    outcome: str
+    patches: NotRequired[list[str]]
+    status: NotRequired[str | None]
+    token: str
+    value: NotRequired[str | None]
+    withdrawn: NotRequired[list[int]]
+
+
+class PostWorkerResultsBody(TypedDict):
+    drain: NotRequired[bool]
+    steps: NotRequired[list[StepResult]]
+    turns: NotRequired[list[TurnResult]]
 
 
 class RegisterActorReminderFailurepolicyConstant(TypedDict):
@@ -317,6 +430,57 @@ class UnlockAlpha1Body(TypedDict):
 class UnlockResponse(TypedDict):
     depth: NotRequired[int | None]
     status: int
+
+
+class WorkerHello(TypedDict):
+    maxBytes: int
+    worker: str
+
+
+class StepItem(TypedDict):
+    input: NotRequired[str | None]
+    instance: str
+    key: str
+    name: str
+    number: int
+    token: str
+    traceparent: NotRequired[str | None]
+
+
+class WorkflowTurn(TypedDict):
+    commands: list[TurnCommand]
+    events: list[TurnEvent]
+    patches: NotRequired[list[str]]
+    time: int
+
+
+class WorkflowQuery(TypedDict):
+    input: NotRequired[str | None]
+    name: str
+
+
+class TurnItem(TypedDict):
+    after: NotRequired[str | None]
+    history: list[WorkflowTurn]
+    instance: str
+    next: NotRequired[WorkflowTurn | None]
+    query: NotRequired[WorkflowQuery | None]
+    run: str
+    token: str
+
+
+class WorkerItem(TypedDict):
+    drained: NotRequired[bool]
+    hello: NotRequired[WorkerHello | None]
+    step: NotRequired[StepItem | None]
+    turn: NotRequired[TurnItem | None]
+
+
+class WorkflowResult(TypedDict):
+    error: NotRequired[str | None]
+    output: NotRequired[str | None]
+    rejected: bool
+    runtimeStatus: str
 
 
 class WorkflowFailure(TypedDict):

@@ -13,6 +13,7 @@ from outrigger._async.sagas import AsyncSagas
 from outrigger._async.scope import AsyncScope
 from outrigger._async.store import AsyncStore, OnPending
 from outrigger._async.streams import AsyncStream
+from outrigger._async.workflows import AsyncWorkflows
 from outrigger._errors import CallFailed
 from outrigger._http import segment
 from outrigger._time import Duration, seconds
@@ -52,6 +53,7 @@ class AsyncClient(AsyncScope):
         self._api = AsyncApi(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = AsyncSagas(self._api)
+        self.workflows = AsyncWorkflows(self._api)
         super().__init__(AsyncStore(self._api, store, pubsub, on_pending, skip_outbox))
 
     async def publish(

@@ -35,13 +35,8 @@ class AsyncPool:
         self, method: str, target: str, headers: dict[str, str], content: bytes, deadline: float
     ) -> Response:
         protocol = h11.Connection(h11.CLIENT)
-        headers = headers | {"host": self.host, "content-length": str(len(content))}
-        fields = [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
-        request = protocol.send(
-            h11.Request(method=method, target=self._prefix + target, headers=fields)
-        )
-        request += protocol.send(h11.Data(content)) + protocol.send(h11.EndOfMessage())
-        socket = self._reuse() or await Socket.connect(*self._peer, self._tls, deadline)
+        request = self.request(protocol, method, target, headers, content)
+        socket = self._reuse() or await self.connect(deadline)
         try:
             # A server that refuses a large body stops reading it, and its response says why.
             with suppress(ConnectionError):
@@ -52,6 +47,24 @@ class AsyncPool:
                 self._idle.append((socket, time.monotonic()))
             else:
                 socket.close()
+
+    async def connect(self, deadline: float) -> Socket:
+        return await Socket.connect(*self._peer, self._tls, deadline)
+
+    def request(
+        self,
+        protocol: h11.Connection,
+        method: str,
+        target: str,
+        headers: dict[str, str],
+        content: bytes,
+    ) -> bytes:
+        headers = headers | {"host": self.host, "content-length": str(len(content))}
+        fields = [(name.encode(), value.encode("latin-1")) for name, value in headers.items()]
+        head = protocol.send(
+            h11.Request(method=method, target=self._prefix + target, headers=fields)
+        )
+        return head + protocol.send(h11.Data(content)) + protocol.send(h11.EndOfMessage())
 
     def close(self) -> None:
         for socket, _ in self._take_idle():

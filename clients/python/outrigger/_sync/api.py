@@ -12,7 +12,7 @@ import h11
 from outrigger._sync.pool import Pool
 from outrigger._context import TIMEOUT_HEADER, served
 from outrigger._errors import OutriggerError, TimedOut
-from outrigger._http import TOKEN_HEADER, Response, Route, runtime_address
+from outrigger._http import TOKEN_HEADER, Encoded, Response, Route, runtime_address
 from outrigger._time import time_left
 from outrigger._values import encode
 
@@ -25,7 +25,7 @@ class Api:
         self.pool = Pool(runtime_address(endpoint))
         self.timeout = timeout
         token = (os.environ.get("DAPR_API_TOKEN", "") if token is None else token).strip()
-        self._credentials = {TOKEN_HEADER: token} if token else {}
+        self.credentials = {TOKEN_HEADER: token} if token else {}
 
     def send(
         self,
@@ -48,10 +48,11 @@ class Api:
         target = route.path
         if given := {name: value for name, value in (query or {}).items() if value is not None}:
             target += "?" + urlencode(given, doseq=True, quote_via=quote)
-        fields = request.trace | self._credentials
+        fields = request.trace | self.credentials
         content = b""
         if body is not NO_BODY:
-            content, fields["content-type"] = encode(body), "application/json"
+            content = bytes(body) if isinstance(body, Encoded) else encode(body)
+            fields["content-type"] = "application/json"
         fields |= {name.lower(): value for name, value in (headers or {}).items()}
         failure = f"no response to {route.method} {route.path} from the runtime at {self.pool.host}"
         try:

@@ -14,6 +14,7 @@ from outrigger._sync.sagas import Sagas
 from outrigger._sync.scope import Scope
 from outrigger._sync.store import Store, OnPending
 from outrigger._sync.streams import Stream
+from outrigger._sync.workflows import Workflows
 from outrigger._errors import CallFailed
 from outrigger._http import segment
 from outrigger._time import Duration, seconds
@@ -53,6 +54,7 @@ class Client(Scope):
         self._api = Api(endpoint, token, seconds(timeout))
         self._lock_store = lock_store
         self.sagas = Sagas(self._api)
+        self.workflows = Workflows(self._api)
         super().__init__(Store(self._api, store, pubsub, on_pending, skip_outbox))
 
     def publish(

@@ -2,6 +2,7 @@
 """Optimistic transactions, and those that happen once."""
 
 import inspect
+import json
 from collections.abc import Callable
 from typing import Any
 
@@ -11,7 +12,7 @@ from outrigger._sync.store import Store
 from outrigger._errors import Conflict, OutriggerError, Rejected
 from outrigger._models import Entry
 from outrigger._time import Duration
-from outrigger._values import T, convert, snapshot
+from outrigger._values import T, convert, encode, snapshot
 
 Operation = _wire.ExecuteStateTransactionOperationsItem
 
@@ -33,6 +34,7 @@ class Transaction:
         self._writes: dict[str, Operation] = {}
         self._events: list[Operation] = []
         self._is_open = True
+        self._metadata: dict[str, str] = {}
         self._read_failure: Exception | None = None
 
     def get(self, key: str, kind: type[T] | None = None) -> T | None:
@@ -116,7 +118,7 @@ class Transaction:
                 self._writes[key]["request"] |= _writes.guard(found.etag if found else None)
         body: _wire.ExecuteStateTransactionBody = {
             "operations": [*self._writes.values(), *self._events],
-            "metadata": self._store.metadata(),
+            "metadata": self._store.metadata() | self._metadata,
         }
         if self._store.skip_outbox:
             body["metadata"][SKIP_OUTBOX] = "true"
@@ -180,3 +182,38 @@ def transact_once(
     if first := store.read(key):
         return _receipts.outcome(first.value), False
     raise OutriggerError(f"{id!r} was already done, but its outcome is unknown: {key!r} is missing")
+
+
+def transact_step(
+    store: Store,
+    step_key: str,
+    token: Callable[[], str],
+    work: Callable[[Transaction], str],
+) -> str:
+    """Commits the step of a workflow once. `work` returns the JSON of its result, as this does.
+
+    Unlike `transact_once`, it stores no refusal, so that an operator can retry the step.
+    """
+    id = f"step-{step_key}"
+    key = _receipts.PREFIX + id
+
+    def with_receipt(tx: Transaction) -> str:
+        result = work(tx)
+        tx._put_receipt(key, {"result": json.loads(result)})
+        tx._metadata["workflowStep"] = token()
+        return result
+
+    failure: Exception = OutriggerError(f"the step was already done, but {key!r} is missing")
+    first = store.read(key)
+    if first is None:
+        try:
+            result, is_committed = transact(store, id, with_receipt)
+            if is_committed:
+                return result
+        except OutriggerError as error:
+            failure = error
+        # Its commit may have happened after all, or that of an attempt which was thought lost.
+        first = store.read(key)
+    if first is None:
+        raise failure
+    return encode(_receipts.outcome(first.value)).decode()

@@ -11,13 +11,23 @@ from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import JSONResponse
 from starlette.routing import Route
 
-from outrigger import AsyncClient, CallFailed, Client, Event, OutriggerError, Rejected, StreamEvent
+from outrigger import (
+    AsyncClient,
+    CallFailed,
+    Client,
+    Event,
+    OutriggerError,
+    Rejected,
+    StreamEvent,
+    Worker,
+)
 from outrigger._async.deliveries import AsyncDeliveries
 from outrigger._ids import combine
 from outrigger._sync.deliveries import Deliveries
 from outrigger.fastapi._actors import ActorClass, ActorRoutes
 from outrigger.fastapi._middleware import Middleware
 from outrigger.fastapi._once import Handler, once_endpoint
+from outrigger.fastapi._worker import add_worker
 
 H = TypeVar("H", bound=Handler)
 
@@ -32,10 +42,19 @@ class Outrigger:
 
     A `def` handler gets a `Transaction` and uses `client`. An `async def` handler gets an
     `AsyncTransaction` and uses `async_client`. The `options` are those of `Client`.
+    If the app declares workflows or steps, a `Worker` runs them as long as the app serves. Give
+    a `worker` of your own for other options, or `False` if another process runs them.
     If `APP_API_TOKEN` is set, every request needs it, except for `public_paths`.
     """
 
-    def __init__(self, app: FastAPI, *, public_paths: Collection[str] = (), **options: Any) -> None:
+    def __init__(
+        self,
+        app: FastAPI,
+        *,
+        public_paths: Collection[str] = (),
+        worker: Worker | bool = True,
+        **options: Any,
+    ) -> None:
         self.client = Client(**options)
         self.async_client = AsyncClient(**options)
         self._app = app
@@ -44,6 +63,8 @@ class Outrigger:
         app.add_middleware(Middleware, public_paths=public_paths)
         app.exception_handler(Rejected)(_refuse)
         app.exception_handler(OutriggerError)(_fail)
+        if worker:
+            add_worker(app, Worker(**options) if worker is True else worker)
 
     def actor(self, kind: ActorClass) -> ActorClass:
         """Hosts a subclass of `Actor` or `AsyncActor`. The name of the class is the actor type."""

@@ -3,6 +3,7 @@
 With pytest, take the fixture `runtime`. Elsewhere, use `Runtime.start` or `Runtime.attach`.
 """
 
+from outrigger.testing._replay import replay
 from outrigger.testing._runtime import Call, Runtime, Stub
 
-__all__ = ["Call", "Runtime", "Stub"]
+__all__ = ["Call", "Runtime", "Stub", "replay"]

@@ -27,8 +27,7 @@ outrigger_server::catalogue! {
         "A saga or a workflow of Dapr's SDKs has no queries, updates or cancellation: send it an event, or terminate it.";
     WORKFLOW_UNANSWERED = "ERR_WORKFLOW_QUERY_UNANSWERED", "", 503, Unavailable,
         "Start a worker of the app, and ask again. See with outrigger workflow show what the instance waits for.";
-    WORKFLOW_REJECTED = "ERR_WORKFLOW_REQUEST_REJECTED", "", 422, FailedPrecondition,
-        "The message is the reason that the workflow's code has given.";
+    WORKFLOW_REJECTED = "ERR_WORKFLOW_REQUEST_REJECTED", "", 422, FailedPrecondition, "";
     WORKFLOW_UNHANDLED = "ERR_WORKFLOW_REQUEST_UNHANDLED", "", 400, InvalidArgument,
         "Use the name and the type of input that the workflow's code has a handler for.";
     WORKFLOW_QUERY = "ERR_QUERY_WORKFLOW", "", 500, Internal, "";

@@ -22,8 +22,8 @@ pub mod storage;
 mod tasks;
 mod timeline;
 mod waits;
-mod work_lines;
-mod workers;
+pub mod work_lines;
+pub mod workers;
 
 pub(crate) use observer::Telemetry;
 pub(crate) use operation::event_data;

@@ -522,6 +522,10 @@ impl Workers {
     /// Gives the worker no more work. Its stream ends after the items that it has been given.
     pub(crate) fn disconnect(&self, number: u64) {
         let mut state = self.state.lock();
+        // A worker that has drained ends its stream later, and still has its steps.
+        if state.worker(number).is_none() {
+            return;
+        }
         state.workers.retain(|worker| worker.number != number);
         let is_too_large =
             |item: &InFlight| item.worker == number && item.bytes > MESSAGE_BYTES_MAX;
