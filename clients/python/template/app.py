@@ -1,9 +1,11 @@
 """Keeps the accounts of customers, and charges each payment once."""
 
+from datetime import timedelta
+
 from fastapi import FastAPI
 from pydantic import BaseModel, PositiveInt
 
-from outrigger import Rejected, Transaction
+from outrigger import Context, Rejected, Signal, Transaction, step, workflow
 from outrigger.fastapi import Outrigger
 
 app = FastAPI()
@@ -32,6 +34,10 @@ def deposit(payment: Payment, tx: Transaction) -> Account:
 @app.post("/charge")
 @outrigger.once
 def charge(payment: Payment, tx: Transaction) -> Account:
+    return charge_account(payment, tx)
+
+
+def charge_account(payment: Payment, tx: Transaction) -> Account:
     key = f"account/{payment.customer}"
     account = tx.get(key, Account) or Account()
     if account.cents < payment.cents:
@@ -51,6 +57,21 @@ def get_account(customer: str) -> Account:
 @outrigger.subscribe("charged")
 def count_revenue(payment: Payment, tx: Transaction) -> None:
     tx.put("revenue", (tx.get("revenue", int) or 0) + payment.cents)
+
+
+cancelled = Signal("cancelled")
+
+
+@step
+def charge_month(payment: Payment, tx: Transaction) -> None:
+    charge_account(payment, tx)
+
+
+@workflow
+async def subscription(ctx: Context, payment: Payment) -> None:
+    """Charges every 30 days, through restarts and deploys, until it is cancelled."""
+    while not await ctx.wait(cancelled, timeout=timedelta(days=30)):
+        await ctx.step(charge_month, payment)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import pytest
 
+from app import Payment, cancelled, subscription
 from outrigger import CallFailed
 from outrigger.testing import Runtime
 
@@ -38,3 +39,12 @@ def test_a_duplicate_event_counts_once(runtime: Runtime) -> None:
     runtime.client.publish("charged", {"customer": "ada", "cents": 1990})
     runtime.settle()
     assert runtime.client.state.get("revenue") == 1990
+
+
+def test_a_subscription_charges_each_month(runtime: Runtime) -> None:
+    pay(runtime, "/deposit", 5000, key="deposit-1")
+    handle = runtime.client.workflows.start(subscription, Payment(customer="ada", cents=900))
+    runtime.advance("65d")
+    handle.signal(cancelled)
+    handle.result()
+    assert runtime.client.state.get("revenue") == 1800
