@@ -48,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 55] = [
+const MEASURES: [(&str, Measure); 56] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -95,6 +95,7 @@ const MEASURES: [(&str, Measure); 55] = [
     ("many", measure::many::run),
     ("connectors", measure::connectors::run),
     ("workflows", measure::workflows::run),
+    ("functions", measure::functions::run),
     ("instances", measure::instances::run),
     ("search", measure::search::run),
     ("repair", measure::repair::run),

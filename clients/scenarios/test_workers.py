@@ -129,3 +129,9 @@ def test_an_operator_reruns_an_instance_and_goes_on_from_a_step(site):
     assert (trip.result(), trip.notes()) == ("travelled", ["hotel", "flight", "car", "cleanup"])
     exported = [json.loads(line) for line in site.command("export").stdout.splitlines()]
     assert [len(line["turns"]["history"]) > 3 for line in exported] == [True] * 3
+
+
+def test_an_instance_that_has_not_begun_is_cancelled_without_a_worker(site):
+    trip = site.instance("trip").start("trip")
+    trip.cancel()
+    assert trip.end()["output"] == '"cancelled"'

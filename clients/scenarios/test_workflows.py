@@ -236,3 +236,11 @@ def test_the_client_starts_instances_and_talks_to_them(it):
         *("RUNNING", 2, 5, "ended"),
         *("WorkflowFailed", "WorkflowFailed"),
     ]
+
+
+def test_a_terminated_instance_takes_its_running_transaction_with_it(site, it):
+    it.start("giving_up")
+    it.request("POST", "/purge?force=true").ok()
+    it.steer("release late").until_noted("committing")
+    site.control("settle", quiet="200ms")
+    assert site.get(it.id) is None

@@ -117,18 +117,26 @@ def on_test_runtime(worker: App, folder: Path) -> Iterator[Site]:
 class RealSite(Site):
     """A real runtime. The test starts and stops its workers."""
 
-    def __init__(self, worker: App, folder: Path, processes: ExitStack, app: str = "shop") -> None:
+    def __init__(
+        self,
+        worker: App,
+        folder: Path,
+        processes: ExitStack,
+        app: str = "shop",
+        resources: Path | None = None,
+    ) -> None:
         super().__init__(unused_port(), folder / "notes")
         self.notes.touch()
         self.folder = folder
         self._worker = worker
         self._processes = processes
         self._app = app
+        self._resources = resources or HERE / "workflows"
         self.start_runtime()
 
     def beside(self, app: str = "shop") -> "RealSite":
         """Another runtime on the same store."""
-        return RealSite(self._worker, self.folder, self._processes, app)
+        return RealSite(self._worker, self.folder, self._processes, app, self._resources)
 
     def _spawn(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
         process = self._processes.enter_context(subprocess.Popen(command, **options))
@@ -138,7 +146,7 @@ class RealSite(Site):
     def start_runtime(self) -> None:
         flags = ["--app-id", self._app, "--dapr-http-port", str(self.port), "--dapr-grpc-port", "0"]
         flags += ["--data-dir", str(self.folder / "data"), "--enable-metrics=false"]
-        flags += ["--resources-path", os.environ.get("SCENARIO_RESOURCES", str(HERE / "workflows"))]
+        flags += ["--resources-path", str(self._resources)]
         self.runtime = self._spawn([binary(), "sidecar", *flags, "--log-level", "warn"])
 
         def is_ready() -> bool:

@@ -1,7 +1,7 @@
 //! Benchmarks: builds the package `benches`, installs the peers it measures, runs it, and with `--save` puts the rows into the
 //! table of `benches/results.md`.
 
-use crate::{checked, components, go::Build, shell, tools};
+use crate::{checked, clients, components, go::Build, shell, tools};
 use anyhow::{Context, Result};
 use std::{ffi::OsStr, fs, process::Command};
 
@@ -17,6 +17,7 @@ const COUNTS: &str = "counts";
 
 /// The measurement that needs Restate and Temporal.
 const WORKFLOWS: &str = "workflows";
+const FUNCTIONS: &str = "functions";
 /// The measurements that start a NATS server.
 const WITH_NATS: [&str; 2] = ["connectors", "events"];
 
@@ -59,7 +60,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         if others.is_empty() || others.iter().any(|name| name == "slow-readers") {
             tools::caddy()?;
         }
-        if others.is_empty() || others.iter().any(|name| name == WORKFLOWS) {
+        if others.is_empty() || others.iter().any(|name| name == WORKFLOWS || name == FUNCTIONS) {
+            clients::check(clients::Language::TypeScript)?;
+            tools::temporal_for_python()?;
             tools::temporal()?;
             let (packages, node) = tools::restate()?;
             command.env("RESTATE_PACKAGES", packages);

@@ -132,6 +132,14 @@ pub(crate) fn test(language: Language, binary: &Path) -> Result<Tally> {
     Ok(tally)
 }
 
+/// The scenario that kills workers and runtimes, with many more workflows than usual.
+pub(crate) fn kill_workflows(binary: &Path) -> Result<Tally> {
+    const SCENARIO: &str = "KILLS_WORKFLOWS=10000 pytest -q -rP test_kills.py";
+    Language::ALL.into_iter().try_for_each(check)?;
+    let mut command = script("clients/scenarios", SCENARIO)?;
+    tally::run_suite(SCENARIO, command.env("OUTRIGGER_BIN", fs::canonicalize(binary)?))
+}
+
 /// Writes the wheel and the npm package into `out`, each without and with `binary` and the program in the folder `companion`.
 pub(crate) fn pack(binary: &Path, companion: Option<&Path>, out: &Path) -> Result<()> {
     install(Language::TypeScript)?;

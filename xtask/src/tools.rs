@@ -228,6 +228,11 @@ pub(crate) fn console(folder: &str) -> Result<PathBuf> {
     Ok(fs::canonicalize(format!("{TOOLS}/console/node_modules"))?)
 }
 
+/// Temporal's SDK for Python, and what our library needs beside it.
+pub(crate) fn temporal_for_python() -> Result<()> {
+    python_environment("temporal-python", "benches/functions/requirements.txt")
+}
+
 /// Temporal's dev server, and our program for it.
 pub(crate) fn temporal() -> Result<()> {
     conda("temporal", &["temporalio-cli=1.7.0"])?;

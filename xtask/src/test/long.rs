@@ -9,7 +9,7 @@ use super::{
     platforms, slow,
 };
 use crate::{
-    bench, checked, components,
+    bench, checked, clients, components,
     go::Build,
     shell, sim,
     tally::{self, Tally},
@@ -54,6 +54,11 @@ const PARTS: &[Part] = &[
         name: "counts",
         about: "no kind of request needs over 3 % more instructions or allocations",
         run: counts,
+    },
+    Part {
+        name: "functions",
+        about: "10,000 workflows of each client library, while workers and runtimes are killed",
+        run: functions,
     },
     Part {
         name: "release",
@@ -187,6 +192,11 @@ fn figures() -> Result<Tally> {
 fn counts() -> Result<Tally> {
     bench::counts(&["--check"])?;
     Ok(Tally::of_passed())
+}
+
+fn functions() -> Result<Tally> {
+    let (binary, _) = release_and_tests()?;
+    clients::kill_workflows(&binary)
 }
 
 fn release() -> Result<Tally> {

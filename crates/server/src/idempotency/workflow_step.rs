@@ -1,7 +1,8 @@
 //! A transaction of state that is the effect of a workflow's step. The blocks of state and of workflows meet here.
 //!
 //! If both have the same store, one commit has the state, its events and the result of the step. Otherwise the inbox of the state store
-//! keeps a second attempt from repeating the effect. Either way, an attempt that its workflow has given up cannot commit.
+//! keeps a second attempt from repeating the effect. An attempt that its workflow has given up is refused: in the commit itself
+//! if the store is the same, and otherwise just before it.
 
 use super::store_fault;
 use crate::{

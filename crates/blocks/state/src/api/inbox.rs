@@ -134,7 +134,9 @@ impl StateStore<'_> {
 
         // A store may place a key by its metadata, and the marker is read with the transaction's.
         let mut own = metadata.clone();
-        own.retain(|name, _| !name.eq_ignore_ascii_case(names::TTL_IN_SECONDS));
+        for left_out in [names::TTL_IN_SECONDS, names::WORKFLOW_STEP] {
+            own.retain(|name, _| !name.eq_ignore_ascii_case(left_out));
+        }
         own.insert(names::TTL_IN_SECONDS.to_owned(), ttl);
 
         let write_options = WriteOptions {

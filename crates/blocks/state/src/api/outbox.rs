@@ -326,8 +326,9 @@ const ID_PREFIX: &str = "outbox-";
 /// Attributes that metadata of the same name does not replace.
 const OWN_ATTRIBUTES: [&str; 3] = ["id", "data", "data_base64"];
 /// Metadata of an operation that is not passed on to its event.
-const STATE_METADATA: [&str; 9] = [
+const STATE_METADATA: [&str; 10] = [
     SKIP,
+    names::WORKFLOW_STEP,
     names::ON_PENDING,
     names::OWN_SAGA,
     names::TTL_IN_SECONDS,

@@ -12,7 +12,7 @@ use crate::{
         reserved::{self, Reply, Update},
     },
     history,
-    hub::Action,
+    hub::{Action, Signal},
     names::check_id,
     read::current_record,
     record::Instance,
@@ -74,9 +74,14 @@ impl Workflows {
         let instance = self.function(id, Action::Terminate).await?;
         let event = EventType::EventRaised(reserved::cancellation());
         match self.deliver(id, &instance, event, None).await {
-            Err(FunctionError::Ended(_)) => Ok(()),
-            delivered => delivered,
+            Ok(()) | Err(FunctionError::Ended(_)) => {}
+            Err(error) => return Err(error),
         }
+        // An instance that has not begun needs no worker to end, and may have no owner.
+        if instance.started_us == 0 {
+            self.hub().signal(id, Signal::Wake);
+        }
+        Ok(())
     }
 
     /// Sends an update, unless the instance has got it before. [`Workflows::reply_to`] has its outcome.
@@ -155,9 +160,13 @@ impl Workflows {
 
         let body = |tx: Tx| async move {
             if let Some((kind, memo_id)) = memo
-                && tx.get_raw(&keys.memo(kind, memo_id)).await?.is_some()
+                && let Some(stored) = tx.get_raw(&keys.memo(kind, memo_id)).await?
             {
-                return Ok(true);
+                // An update that has found no handler may find one after a deploy.
+                let reply = MEMOS.decode(stored.bytes)?.json.as_deref().and_then(Reply::parse);
+                if !reply.is_some_and(|reply| reply.is_unhandled()) {
+                    return Ok(true);
+                }
             }
             match tx.get(&INSTANCES, &keys.pair()).await? {
                 Some((record, _)) if record.has_ended() => return Ok(false),

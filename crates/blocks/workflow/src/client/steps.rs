@@ -6,13 +6,13 @@ use crate::{
     hub::{Hub, Signal},
     read::current_record,
     record::Instance,
-    tables::{Keys, MemoKind, Message},
+    tables::{Caller, Keys, MemoKind, Message, unawaited_mark},
     workers::AwaitedStep,
     workflows::Workflows,
 };
 use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx, Write};
-use outrigger_proto::workflows::{self as pb, OrchestrationStatus, history_event::EventType};
+use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_proto::workflows::{self as pb, history_event::EventType};
 use outrigger_server::idempotency::workflow_step::{OpenStep, WorkflowSteps};
 use outrigger_work::idempotency::{Condition, Receipt};
 use std::{convert::Infallible, fmt, sync::Arc};
@@ -26,19 +26,37 @@ pub(crate) struct Pulse {
 }
 
 impl AwaitedStep {
-    /// Whether the step is of this run. If not, it is of another app, or has outlived its run.
-    fn is_of(&self, record: &Instance) -> bool {
-        record.run == self.run
+    /// The run that has asked for it, which may be of another app than `hub`.
+    fn caller(&self, hub: &Hub) -> Caller {
+        let of_request = |id| Caller::of_request(id, &self.instance, &self.run, self.number);
+        let requested = self.request_id.as_deref().and_then(of_request);
+        requested.unwrap_or_else(|| Caller::of(&Keys::new(&hub.engine, &self.instance), &self.run))
+    }
+}
+
+/// Where a step stands with its workflow.
+enum Standing {
+    /// The instance with this record waits for it.
+    Awaited(Box<Instance>),
+    /// Its run has ended without waiting for it, so it runs all the same.
+    Unawaited,
+    /// It has another outcome, its workflow has withdrawn it, or its instance was terminated.
+    GivenUp,
+}
+
+impl Caller {
+    /// Whether `record` waits for the step `number` of this run, and has not withdrawn it.
+    fn awaits(&self, record: &Instance, number: i32) -> bool {
+        self.waits(record, number) && !record.withdrawn.contains(&number)
     }
 
-    fn is_pending_in(&self, record: &Instance) -> bool {
-        self.is_of(record) && record.activities.contains(&self.number)
-    }
-
-    /// Whether its instance has been terminated, or has gone on with another outcome of the step.
-    fn is_given_up_in(&self, record: &Instance) -> bool {
-        let outlives_run = record.has_ended() && record.state() != OrchestrationStatus::Terminated;
-        self.is_of(record) && !self.is_pending_in(record) && !outlives_run
+    async fn standing(&self, snapshot: &dyn Snapshot, number: i32) -> Result<Standing, StoreFault> {
+        Ok(match current_record(snapshot, &self.keys()).await? {
+            Some(record) if self.awaits(&record, number) => Standing::Awaited(Box::new(record)),
+            Some(record) if self.waits(&record, number) => Standing::GivenUp,
+            _ if self.wants(snapshot, number).await? => Standing::Unawaited,
+            _ => Standing::GivenUp,
+        })
     }
 }
 
@@ -56,11 +74,8 @@ impl Workflows {
         };
         let keys = Keys::new(&hub.engine, &step.instance);
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let is_unwanted = |record: Instance| {
-            step.is_given_up_in(&record)
-                || step.is_of(&record) && record.withdrawn.contains(&step.number)
-        };
-        let is_wanted = !current_record(&*snapshot, &keys).await?.is_some_and(is_unwanted);
+        let standing = step.caller(hub).standing(&*snapshot, step.number).await?;
+        let is_wanted = !matches!(standing, Standing::GivenUp);
 
         let stored = memo_in(&*snapshot, &keys.memo(MemoKind::Progress, key)).await?;
         drop(snapshot);
@@ -79,17 +94,17 @@ impl Workflows {
     ) -> Result<Option<OpenStep>, StoreFault> {
         let hub = self.hub();
         let Some(step) = hub.workers.hear_from(token) else { return Ok(None) };
-        let keys = Keys::new(&hub.engine, &step.instance);
-        let record =
-            current_record(&*hub.space.snapshot(Level::Linearizable).await?, &keys).await?;
-        if record.as_ref().is_some_and(|record| step.is_given_up_in(record)) {
-            return Ok(None);
-        }
+        let caller = step.caller(hub);
+        let keys = caller.keys();
         let is_same_store = space.is_some_and(|space| space.has_same_keys(&hub.vault.stored));
-        let Some(record) = record.filter(|record| is_same_store && step.is_pending_in(record))
-        else {
-            return Ok(Some(OpenStep::apart()));
+        let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+        let record = match caller.standing(&*snapshot, step.number).await? {
+            Standing::GivenUp => return Ok(None),
+            // The result of a requested step has to pass through its request.
+            Standing::Awaited(record) if is_same_store && step.request_id.is_none() => record,
+            Standing::Awaited(_) | Standing::Unawaited => return Ok(Some(OpenStep::apart())),
         };
+        drop(snapshot);
 
         let completed = pb::TaskCompletedEvent {
             task_scheduled_id: step.number,
@@ -107,7 +122,7 @@ impl Workflows {
         hub.vault.seal_all(&mut writes).await?;
 
         let instance = Arc::clone(&step.instance);
-        let commit = StepCommit { hub: Arc::clone(hub), keys, step, writes };
+        let commit = StepCommit { hub: Arc::clone(hub), caller, number: step.number, writes };
         let hub = Arc::clone(hub);
         let wake = move || hub.signal(&instance, Signal::Wake);
         Ok(Some(OpenStep::joined(Receipt::on_condition(Arc::new(commit)), wake)))
@@ -128,27 +143,28 @@ impl WorkflowSteps for Workflows {
 /// The part of a commit of state that stores the result of a step in the inbox of its instance.
 struct StepCommit {
     hub: Arc<Hub>,
-    keys: Keys,
-    step: AwaitedStep,
+    caller: Caller,
+    number: i32,
     writes: Vec<Write>,
 }
 
 impl Condition for StepCommit {
     fn add_to<'a>(&'a self, tx: &'a Tx) -> BoxFuture<'a, Result<bool, TransactError<Infallible>>> {
         Box::pin(async move {
-            let Some(stored) = tx.get_raw(&self.keys.record).await? else { return Ok(false) };
-            let Ok(record) = self.hub.vault.record_of(stored.bytes) else { return Ok(false) };
-            if self.step.is_given_up_in(&record) {
-                return Ok(false);
+            let stored = tx.get_raw(&self.caller.keys().record).await?;
+            let record = stored.and_then(|stored| self.hub.vault.record_of(stored.bytes).ok());
+            if record.is_some_and(|record| self.caller.awaits(&record, self.number)) {
+                self.writes.iter().cloned().for_each(|write| tx.write(write));
+                return Ok(true);
             }
-            self.writes.iter().cloned().for_each(|write| tx.write(write));
-            Ok(true)
+            // The run may have ended just now, without waiting for the step.
+            Ok(tx.get_raw(&unawaited_mark(self.caller.request_id(self.number))).await?.is_some())
         })
     }
 }
 
 impl fmt::Debug for StepCommit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "StepCommit({}, {})", self.keys.instance, self.step.number)
+        write!(f, "StepCommit({}, {})", self.caller.instance, self.number)
     }
 }

@@ -35,6 +35,12 @@ pub(crate) fn history_of(encoded: &[Bytes]) -> Result<Vec<WorkflowTurn>, StoreFa
             // What follows is kept for a retry, and no code has seen it.
             Some(EventType::ExecutionCompleted(_)) => break,
             _ => {
+                // The update has had no effect. Later code may have a handler for it, which must not get it in a replay.
+                if let Some(reply) = Reply::of(&event).filter(Reply::is_unhandled) {
+                    remove_update(&mut turns, &reply.id);
+                    continue;
+                }
+
                 let is_rerun = begins_rerun(&event);
                 if let Some(turn) = turns.last_mut() {
                     turn.add(event);
@@ -49,6 +55,18 @@ pub(crate) fn history_of(encoded: &[Bytes]) -> Result<Vec<WorkflowTurn>, StoreFa
     }
     turns.retain(|turn| !turn.events.is_empty() || !turn.commands.is_empty());
     Ok(turns)
+}
+
+/// Removes the last update with this id. It may have waited behind another since an earlier turn.
+fn remove_update(turns: &mut [WorkflowTurn], id: &str) {
+    let is_it =
+        |event: &TurnEvent| event.kind == TurnEventKind::Update && event.id.as_deref() == Some(id);
+    for turn in turns.iter_mut().rev() {
+        if let Some(at) = turn.events.iter().rposition(is_it) {
+            turn.events.remove(at);
+            return;
+        }
+    }
 }
 
 /// The turn that has these new events.
@@ -69,12 +87,7 @@ impl WorkflowTurn {
         let number = event.event_id;
         let command = |kind, name| TurnCommand { kind, number, name, ..TurnCommand::default() };
         if let Some(reply) = Reply::of(&event) {
-            // The update has had no effect. Later code may have a handler for it, which must not get it in a replay.
-            if reply.is_unhandled() {
-                self.events.retain(|update| update.id.as_ref() != Some(&reply.id));
-            }
-            let kind = TurnCommandKind::Reply;
-            self.commands.extend((!reply.is_unhandled()).then(|| command(kind, reply.id)));
+            self.commands.push(command(TurnCommandKind::Reply, reply.id));
             return;
         }
 
@@ -203,6 +216,9 @@ mod tests {
         }]);
         assert_eq!(turns(&refused_update(REJECTED)), handled);
         assert_eq!(turns(&refused_update(UNHANDLED)), json!([]));
+
+        let [turn, update, reply] = refused_update(UNHANDLED);
+        assert_eq!(turns(&[turn.clone(), update, turn, reply]), json!([]));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use prost_types::Timestamp;
 use std::{future::pending, sync::Arc, time::Duration};
 
 /// The type of the error of an activity that has taken too long.
-pub(super) const TIMEOUT_TYPE: &str = "ActivityTimeout";
+const TIMEOUT_TYPE: &str = "ActivityTimeout";
 
 /// How long after a worker has disconnected its result is still accepted. A worker that shuts down closes its stream
 /// first, and then finishes its activities.
@@ -88,7 +88,7 @@ pub(super) fn start_activity(
 
 impl Attempt {
     fn send(self, mut ticket: Ticket, request: pb::ActivityRequest) {
-        let Some(sent) = self.hub.workers.send_activity(&mut ticket, request) else {
+        let Some(sent) = self.hub.workers.send_activity(&mut ticket, &self.runner, request) else {
             return self.give_back();
         };
         let world = Arc::clone(self.hub.world());
@@ -125,7 +125,7 @@ impl Attempt {
         }
         drop(in_flight);
         self.sent_at = world.mono();
-        match hub.workers.send_activity(&mut ticket, request) {
+        match hub.workers.send_activity(&mut ticket, &self.runner, request) {
             Some(sent) => self.wait(ticket, sent, isolation).await,
             None => self.give_back(),
         }

@@ -2,13 +2,14 @@
 
 use super::{
     commit::Commit,
-    loaded::NewEvent,
+    loaded::{Loaded, NewEvent},
     state::{Next, Runner},
 };
 use crate::{
     descendants::visit_descendants,
     error::WorkflowError,
     family,
+    functions::reserved::{CANCELLED, is_cancellation},
     hub::Action,
     names::EngineName,
     record::{Instance, PURGE_TIMER, PendingTimer},
@@ -17,7 +18,9 @@ use crate::{
     withheld,
 };
 use outrigger_keyspace::{Level, StoreFault, Write};
-use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
+use outrigger_proto::workflows::{
+    ExecutionTerminatedEvent, HistoryEvent, history_event::EventType,
+};
 use outrigger_work::planted::Bug;
 use std::future::ready;
 
@@ -26,6 +29,25 @@ const PURGE_DELAY_MIN_US: u64 = 1_000_000;
 const PURGE_DELAY_MAX_US: u64 = 3_600_000_000;
 
 impl Runner {
+    /// Turns a cancellation into a termination if no code would take it: the instance has not begun, or is the child of a durable
+    /// function and runs on one of Dapr's SDKs. Its parent would otherwise wait for it.
+    pub(super) fn terminate_if_cancelled(&mut self) {
+        let Some(Loaded { record, .. }) = &self.loaded else { return };
+        if record.is_function || self.hub.extension().is_some() {
+            return;
+        }
+        let ends = |new: &NewEvent| {
+            is_cancellation(&new.event) && (record.started_us == 0 || new.is_from_parent())
+        };
+        if let Some(at) = self.inbox.events.iter().position(ends) {
+            let mut new = self.inbox.events.remove(at);
+            let terminated =
+                ExecutionTerminatedEvent { input: Some(CANCELLED.to_owned()), recurse: true };
+            new.event.event_type = Some(EventType::ExecutionTerminated(terminated));
+            self.inbox.controls.push_back(new);
+        }
+    }
+
     /// Applies the next control event; `None` if there is none.
     pub(super) async fn apply_control(&mut self) -> Result<Option<Next>, StoreFault> {
         let Some(loaded) = &self.loaded else {

@@ -138,7 +138,12 @@ async fn judge_sdk(
         Err(disconnect) => return Ok(Err(disconnect)),
     };
     let last_worker = LastWorker::of(record, sent.worker);
-    let mut refusal = refusal::of_turn(record, &response, last_worker);
+    // While an app moves from an SDK to our library, both may have a workflow of this name.
+    let mut refusal = if record.is_function && !record.is_new {
+        Some(refusal::of_unknown(record))
+    } else {
+        refusal::of_turn(record, &response, last_worker)
+    };
     for check in checks_for(hub, task, last_worker, sent, &response)? {
         if refusal.is_some() {
             break;

@@ -99,6 +99,10 @@ impl NewEvent {
         Self { bytes: event.encoded_len(), event, run, is_unknown, ..Self::default() }
     }
 
+    pub(super) fn is_from_parent(&self) -> bool {
+        self.origin.is_some()
+    }
+
     /// Whether the event is allowed, and meant for this instance of `engine`, and not for another that has had its id.
     pub(super) fn is_for(&self, engine: &EngineName, record: &Instance) -> bool {
         !self.is_denied

@@ -57,6 +57,7 @@ use crate::{
     hub::{Hub, Mailbox},
     record::{Instance, Sealed},
     vault::Lack,
+    workers::SMALL_BYTES,
 };
 use outrigger_kernel::{Deadline, sandbox::InFlight, within};
 use outrigger_keyspace::StoreFault;
@@ -65,6 +66,8 @@ use std::{sync::Arc, time::Duration};
 
 /// How long a waiting instance stays in memory, if the cache has room for it.
 const LINGER: Duration = Duration::from_secs(1);
+/// The same for a durable function with a long history. Reading that again would be most of the cost of its next step.
+const LONG_LINGER: Duration = Duration::from_secs(60);
 /// The size of a runner apart from its events, for the cache.
 const RUNNER_BYTES: usize = 16 << 10;
 /// The delay before a retry after a store error.
@@ -122,6 +125,7 @@ impl Runner {
         if self.record().is_none_or(Instance::has_ended) {
             return Box::pin(self.after_end()).await;
         }
+        self.terminate_if_cancelled();
         if !self.inbox.controls.is_empty()
             && let Some(next) = Box::pin(self.apply_control()).await?
         {
@@ -173,7 +177,10 @@ impl Runner {
         let goes_on = self.record().is_some_and(|record| !record.has_ended()) && self.is_owner();
         let cached =
             if goes_on { self.hub.cache.try_take(RUNNER_BYTES + self.bytes()) } else { None };
-        let mut until = cached.as_ref().map(|_| Deadline::after(&*world, LINGER));
+        let is_long_function =
+            self.bytes() > SMALL_BYTES && self.record().is_some_and(|record| record.is_function);
+        let linger = if is_long_function { LONG_LINGER } else { LINGER };
+        let mut until = cached.as_ref().map(|_| Deadline::after(&*world, linger));
         if goes_on && let Some(reconnected) = self.reconnects_until() {
             // The runner stays, so that the worker's reconnection does not count as a new worker.
             self.invalidate();

@@ -1,14 +1,13 @@
 //! Runs a turn: collects its events, sends it to the workers until one can run it, and commits the result.
 
 use super::{
-    attempt::TIMEOUT_TYPE,
     commit::Commit,
     dispatch::{Outcome, ask_each, stalled},
     state::{Next, Runner},
 };
 use crate::{
     error::WorkflowError,
-    events::{decoded, outcome_of, time_of, turn_started},
+    events::{decoded, time_of, turn_started},
     record::{Instance, PendingTimer, START_TIMER, TURN},
     turn::{Turn, conclude},
     workers::{
@@ -54,9 +53,8 @@ struct Input {
     consumed_results: usize,
 }
 
-fn is_timeout(event: &HistoryEvent) -> bool {
-    let failure = outcome_of(event).and_then(|(_, failure)| failure);
-    failure.is_some_and(|failure| failure.error_type == TIMEOUT_TYPE)
+fn is_failure_of_step(event: &HistoryEvent) -> bool {
+    matches!(event.event_type, Some(EventType::TaskFailed(_)))
 }
 
 async fn elapsed(timer: &mut Option<BoxFuture<'static, ()>>) {
@@ -170,7 +168,17 @@ impl Runner {
         let is_signal = |event: &HistoryEvent| {
             takes_signals && matches!(event.event_type, Some(EventType::EventRaised(_)))
         };
-        let time = |event: &HistoryEvent| if is_signal(event) { 0 } else { time(event) };
+        // A function gets the results of its steps before all else. They may have committed state, so nothing must win a race against them.
+        let is_function = record.is_function;
+        let is_result = |event: &HistoryEvent| {
+            is_function && matches!(event.event_type, Some(EventType::TaskCompleted(_)))
+        };
+        if is_function {
+            new.sort_by_key(|event| !is_result(event));
+        }
+        let time = |event: &HistoryEvent| {
+            if is_signal(event) || is_result(event) { 0 } else { time(event) }
+        };
         let fired = record.fire(last.map_or(now_us, |last| time(&last.event)));
         let mut timers = fired.iter().peekable();
         for event in new {
@@ -240,8 +248,10 @@ impl Runner {
         // In a block, so that the future needs no room for the turn and its commit.
         let (rows, saving) = {
             let mut commit = self.consume(consumed_events);
-            // A step that has timed out may have committed its result with the app's state just now. That result counts.
-            commit.has_read_inbox = record.is_function && events.iter().any(is_timeout);
+            // A step that fails or is withdrawn may have committed its result with the app's state just now. That result counts.
+            let withdraws_step = withdrawn.iter().any(|number| record.activities.contains(number));
+            commit.has_read_inbox =
+                record.is_function && (withdraws_step || events.iter().any(is_failure_of_step));
             let mut turn = self.with_context(|context| {
                 conclude(context, record.clone(), take(events), response, &withdrawn)
             });

@@ -273,6 +273,17 @@ impl Caller {
     pub(crate) fn request_id(&self, number: i32) -> String {
         format!("{}/{}/{}/{number}", self.engine, self.instance, self.run)
     }
+
+    /// The inverse of [`Caller::request_id`], for one who knows all but the engine.
+    pub(crate) fn of_request(
+        request_id: &str,
+        instance: &str,
+        run: &str,
+        number: i32,
+    ) -> Option<Self> {
+        let engine = request_id.strip_suffix(&format!("/{instance}/{run}/{number}"))?;
+        Some(Self { engine: engine.to_owned(), instance: instance.to_owned(), run: run.to_owned() })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -254,8 +254,10 @@ impl Turn {
         self.next_run.extend(done.carryover_events);
     }
 
-    /// Lets the activities that the run has not waited for outlive it.
+    /// Lets the activities that the run has not waited for outlive it, unless it has withdrawn them.
     fn leave_activities(&mut self) {
+        let Instance { activities, withdrawn, .. } = &mut self.record;
+        activities.retain(|number| !withdrawn.contains(number));
         if !self.record.activities.is_empty() {
             self.unawaited = Some(Box::new(self.record.clone()));
         }

@@ -63,7 +63,7 @@ pub(crate) fn of_turn(
 }
 
 /// The refusal of a worker that does not know the workflow.
-fn of_unknown(record: &Instance) -> Refusal {
+pub(crate) fn of_unknown(record: &Instance) -> Refusal {
     if record.started_us == 0 {
         return Refusal::Unknown;
     }

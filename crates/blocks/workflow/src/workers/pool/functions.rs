@@ -21,6 +21,8 @@ pub(crate) struct AwaitedStep {
     pub(crate) instance: Arc<str>,
     pub(crate) run: String,
     pub(crate) number: i32,
+    /// The id of its request, if it has one.
+    pub(crate) request_id: Option<String>,
 }
 
 /// Why no worker of durable functions has a result for a query or a check.
@@ -108,7 +110,8 @@ impl Workers {
         }
         Some(AwaitedStep {
             instance: Arc::clone(&item.subject.instance),
-            run: item.run.clone(),
+            run: item.origin.run.clone(),
+            request_id: item.origin.request_id.clone(),
             number: item.subject.activity? % NUMBER_OFFSET,
         })
     }

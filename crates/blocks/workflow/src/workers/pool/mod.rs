@@ -72,7 +72,7 @@ struct Subject {
 struct InFlight {
     worker: u64,
     subject: Subject,
-    run: String,
+    origin: StepOrigin,
     bytes: usize,
     /// Whether it counts against the limit of the process without a reservation.
     is_overdue: bool,
@@ -80,6 +80,14 @@ struct InFlight {
     heartbeat: Option<Arc<Notify>>,
     response: oneshot::Sender<Response>,
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
+}
+
+/// Whose an activity is; empty for a turn.
+#[derive(Default)]
+struct StepOrigin {
+    run: String,
+    /// The id of its request, if it is not driven by its instance: it is of another app, or has outlived its run.
+    request_id: Option<String>,
 }
 
 /// What the workers have in flight.
@@ -332,30 +340,38 @@ impl Workers {
             let (request, after) = state.worker(worker)?.turn(task);
             let purpose = task.purpose.clone();
             let queued = Queued { after, purpose, ..Queued::of(Work::Turn(request), None) };
-            let about = (subject.clone(), String::new());
+            let about = (subject.clone(), StepOrigin::default());
             self.send(&mut state, &mut ticket.reservation, worker, about, queued).map(Some)
         };
         self.when(send).await
     }
 
-    /// Sends an activity to a worker. `None` if the workers that had room for it have disconnected.
+    /// Sends an activity of the runner `runner` to a worker. `None` if the workers that had room for it have disconnected.
     pub(crate) fn send_activity(
         self: &Arc<Self>,
         ticket: &mut Ticket,
+        runner: &str,
         mut request: pb::ActivityRequest,
     ) -> Option<Sent> {
         let mut state = self.state.lock();
         let instance = request.workflow_instance.as_ref();
         let run = instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default();
         let id = instance.map_or("", |instance| &instance.instance_id);
+        let request_id = (runner != id).then(|| runner.to_owned());
         let mut subject = Subject { instance: id.into(), activity: Some(request.task_id) };
-        while state.in_flight_for(&subject).is_some_and(|earlier| earlier.run != run) {
+        while state.in_flight_for(&subject).is_some_and(|earlier| earlier.origin.run != run) {
             request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
             subject.activity = Some(request.task_id);
         }
         let worker = state.choose(&ticket.class, Recipient::ANY)?;
         let queued = Queued::of(Work::Activity(request), ticket.memory.take());
-        self.send(&mut state, &mut ticket.reservation, worker, (subject, run), queued)
+        self.send(
+            &mut state,
+            &mut ticket.reservation,
+            worker,
+            (subject, StepOrigin { run, request_id }),
+            queued,
+        )
     }
 
     fn send(
@@ -363,7 +379,7 @@ impl Workers {
         state: &mut State,
         reservation: &mut Reservation,
         worker: u64,
-        (subject, run): (Subject, String),
+        (subject, origin): (Subject, StepOrigin),
         mut queued: Queued,
     ) -> Option<Sent> {
         let token = state.next;
@@ -395,7 +411,7 @@ impl Workers {
         let item = InFlight {
             worker,
             subject,
-            run,
+            origin,
             bytes,
             is_overdue: false,
             heartbeat: heartbeat.clone(),
