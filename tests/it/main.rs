@@ -16,6 +16,7 @@ mod curl;
 mod delivery;
 mod deploys;
 mod documents;
+mod durable_functions;
 mod gateway;
 mod groups;
 mod handover;

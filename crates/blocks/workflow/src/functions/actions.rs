@@ -1,4 +1,4 @@
-//! The result of a durable function's turn, as the actions that the workers of Dapr's SDKs send.
+//! The result of a durable function's turn, as the actions that the workers of the SDKs send.
 
 use super::{
     messages::{

@@ -1,6 +1,6 @@
 //! Durable functions: the workflows of Outrigger's own client libraries. Pure.
 //!
-//! Their workers speak JSON over HTTP, and have the same histories as those of Dapr's SDKs. They differ in three ways:
+//! Their workers speak JSON over HTTP, and have the same histories as those of the SDKs. They differ in three ways:
 //!
 //! - A worker keeps a function suspended between its turns, and gets only what it has not seen. See [`crate::workers`].
 //! - A worker compares each stored step with what the code asks for, so the runtime needs no [replay check](crate::turn::ReplayCheck).

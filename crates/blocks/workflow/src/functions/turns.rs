@@ -151,7 +151,7 @@ impl TurnEvent {
     fn failed(number: i32, failure: Option<pb::TaskFailureDetails>) -> Self {
         let failure = failure.unwrap_or_default();
         let is_permanent = PERMANENT.contains(&failure.error_type.as_str());
-        // Dapr's SDKs have other names for a refusal.
+        // The SDKs have other names for a refusal.
         let is_refusal = is_declined(&failure) && !is_permanent;
         let error = CodeError {
             kind: if is_refusal { REJECTED.to_owned() } else { failure.error_type },

@@ -30,7 +30,7 @@ const PURGE_DELAY_MAX_US: u64 = 3_600_000_000;
 
 impl Runner {
     /// Turns a cancellation into a termination if no code would take it: the instance has not begun, or is the child of a durable
-    /// function and runs on one of Dapr's SDKs. Its parent would otherwise wait for it.
+    /// function and runs on one of the SDKs. Its parent would otherwise wait for it.
     pub(super) fn terminate_if_cancelled(&mut self) {
         let Some(Loaded { record, .. }) = &self.loaded else { return };
         if record.is_function || self.hub.extension().is_some() {

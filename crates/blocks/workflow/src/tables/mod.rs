@@ -38,6 +38,7 @@
 
 mod functions;
 mod keys;
+mod memos;
 mod search;
 
 pub(crate) use functions::{ForwardedQuery, MEMOS, MemoKind, QUERIES};

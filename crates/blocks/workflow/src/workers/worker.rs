@@ -28,9 +28,9 @@ pub(super) struct Worker {
 
 /// What a worker is built with.
 pub(super) enum Library {
-    /// One of Dapr's SDKs, or an extension.
+    /// One of the SDKs, or an extension.
     Sdk,
-    /// One of Dapr's SDKs that caches histories.
+    /// One of the SDKs that caches histories.
     CachingSdk(CachedHistories),
     /// One of Outrigger's libraries, with the timeouts of its steps by name.
     Functions(CachedFunctions, BTreeMap<String, StepTimeouts>),
