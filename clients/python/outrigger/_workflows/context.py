@@ -9,13 +9,14 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager
 from datetime import datetime, timezone
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeVar, cast, overload
 
 from outrigger import _wire
-from outrigger._errors import InvalidValue, Rejected, StepFailed
+from outrigger._errors import InvalidValue
 from outrigger._time import Duration, seconds
 from outrigger._values import T, convert
-from outrigger._workflows import builtins, guard, payloads
+from outrigger._workflows import builtins, guard, payloads, places
+from outrigger._workflows.awaiting import must_be_awaited
 from outrigger._workflows.definitions import (
     Definition,
     Query,
@@ -25,8 +26,9 @@ from outrigger._workflows.definitions import (
     Update,
     Workflow,
 )
-from outrigger._workflows.instance import Continue, Instance, millis
-from outrigger._workflows.journal import Command
+from outrigger._workflows.endings import Continue
+from outrigger._workflows.instance import Instance, millis
+from outrigger._workflows.work import Work
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVarTuple, Unpack
@@ -34,12 +36,11 @@ if TYPE_CHECKING:
     Arguments = TypeVarTuple("Arguments")
 
 R = TypeVar("R")
+A = TypeVar("A")
+B = TypeVar("B")
+C = TypeVar("C")
 
 log = logging.getLogger("outrigger")
-
-
-def _caller() -> str:
-    return guard.place_in(inspect.currentframe())
 
 
 class _Log(logging.LoggerAdapter):  # type: ignore[type-arg]
@@ -49,76 +50,6 @@ class _Log(logging.LoggerAdapter):  # type: ignore[type-arg]
 
     def isEnabledFor(self, level: int) -> bool:
         return not self._instance.is_replaying and super().isEnabledFor(level)
-
-
-class _Work:
-    """A step with its attempts, or a child workflow, until its future is done."""
-
-    def __init__(
-        self,
-        instance: Instance,
-        definition: Definition,
-        message: _wire.TurnCommand,
-        retry: Retry | None,
-        place: str,
-    ) -> None:
-        self.future = instance.loop.create_future()
-        self._instance = instance
-        self._definition = definition
-        self._message = message
-        self._retry = retry
-        self._place = place
-        self._attempts = 0
-        self._attempt()
-        self.future.add_done_callback(lambda _: instance.journal.withdraw(self._command))
-
-    def _ask(self, message: _wire.TurnCommand, then: Callable[[_wire.TurnEvent], None]) -> None:
-        is_lenient = (
-            isinstance(self._definition, Step) and not self._definition.options.compare_input
-        )
-        self._command: Command = self._instance.add(
-            message,
-            self._place,
-            on_outcome=then,
-            on_interrupt=self.future.cancel,
-            compares_input=not is_lenient,
-        )
-
-    def _attempt(self, timer: object = None) -> None:
-        self._attempts += 1
-        self._ask(self._message.copy(), self._end)
-
-    def _end(self, event: _wire.TurnEvent) -> None:
-        title = self._definition.title
-        error = event.get("error")
-        if self.future.done():
-            return
-        if error is None:
-            try:
-                kind = self._definition.result_type
-                self.future.set_result(
-                    payloads.load(event.get("value"), kind, f"the result of {title}")
-                )
-            except InvalidValue as misfit:
-                self.future.set_exception(misfit)
-        elif self._retry and self._is_retried(event, error, self._retry):
-            key = self._message["id"] = str(event.get("id"))
-            at = millis(self._instance.loop.now + self._retry.pause_after(self._attempts))
-            self._ask({"type": "backoff", "number": 0, "name": key, "at": at}, self._attempt)
-        elif error["type"] == "Rejected":
-            self.future.set_exception(Rejected(error["message"]))
-        else:
-            message = f"{title} has failed with {error['type']}: {error['message']}"
-            self.future.set_exception(StepFailed(message, error["type"]))
-
-    def _is_retried(self, event: _wire.TurnEvent, error: _wire.CodeError, retry: Retry) -> bool:
-        # A replay follows the history, so a deploy may change the policy.
-        if self._instance.is_replaying:
-            pause = ("backoff", event.get("id"))
-            return any(
-                (one["type"], one.get("name")) == pause for one in self._instance.turn["commands"]
-            )
-        return not error.get("permanent") and self._attempts < retry.attempts
 
 
 class Context:
@@ -139,7 +70,9 @@ class Context:
     ) -> "asyncio.Future[R]":
         """Starts a step. Awaiting it gives its result, or raises its `Rejected` or `StepFailed`."""
         message = self._message("step", Step, step, arguments)
-        return _Work(self._instance, step, message, retry or step.options.retry, _caller()).future
+        return Work(
+            self._instance, step, message, retry or step.options.retry, places.of_caller()
+        ).future
 
     def child(
         self,
@@ -151,8 +84,9 @@ class Context:
         message = self._message("child", Workflow, workflow, arguments)
         if id is not None:
             message["id"] = id
-        return _Work(self._instance, workflow, message, None, _caller()).future
+        return Work(self._instance, workflow, message, None, places.of_caller()).future
 
+    @must_be_awaited
     async def call(
         self,
         app: str,
@@ -166,6 +100,7 @@ class Context:
         """Calls an app as a step, with an idempotency key. A final 4xx raises `Rejected`."""
         return convert(await self.step(builtins.call, app, method, path, body, retry=retry), kind)
 
+    @must_be_awaited
     async def publish(self, topic: str, data: object, *, partition_key: str | None = None) -> None:
         """Publishes an event once, as a step with a transaction."""
         await self.step(builtins.publish, topic, data, partition_key)
@@ -175,16 +110,18 @@ class Context:
     ) -> None:
         """Has a step run if the workflow is cancelled or raises `Rejected`; the last one first."""
         message = self._message("step", Step, step, arguments)
-        place = _caller()
+        place = places.of_caller()
         retry = step.options.retry
         self._instance.compensations.append(
-            lambda: _Work(self._instance, step, message, retry, place).future
+            lambda: Work(self._instance, step, message, retry, place).future
         )
 
+    @must_be_awaited
     async def sleep(self, duration: Duration | datetime) -> None:
         """Waits for a duration, or until a time that has a time zone."""
         await self._until(lambda: False, duration, "sleep", "")
 
+    @must_be_awaited
     async def until(
         self, condition: Callable[[], object], *, timeout: Duration | datetime | None = None
     ) -> bool:
@@ -195,6 +132,7 @@ class Context:
     async def wait(self, signal: Signal[R]) -> R: ...
     @overload
     async def wait(self, signal: Signal[R], *, timeout: Duration | datetime | None) -> R | None: ...
+    @must_be_awaited
     async def wait(self, signal: Signal[Any], *, timeout: Duration | datetime | None = None) -> Any:
         """Takes the oldest `signal` that has arrived, or waits for one. `None` at the timeout."""
         if not await self._until(lambda: self._peek(signal), timeout, "wait", signal.name):
@@ -203,15 +141,35 @@ class Context:
         del self._instance.signals[position]
         return data
 
+    @overload
+    async def race(
+        self, first: Awaitable[A], second: Awaitable[B], /
+    ) -> tuple[Literal[0], A] | tuple[Literal[1], B]: ...
+    @overload
+    async def race(
+        self, first: Awaitable[A], second: Awaitable[B], third: Awaitable[C], /
+    ) -> tuple[Literal[0], A] | tuple[Literal[1], B] | tuple[Literal[2], C]: ...
+    @overload
+    async def race(self, *contenders: Awaitable[Any]) -> tuple[int, Any]: ...
+    @must_be_awaited
     async def race(self, *contenders: Awaitable[Any]) -> tuple[int, Any]:
-        """The position and the result of the first to end. The others are cancelled."""
+        """The position and the result of the first to end. The others are cancelled.
+
+        With `match`, a type checker knows the result of each position: `case (0, payment):`.
+        """
+        if not contenders:
+            raise ValueError("a race needs a contender")
         winner = self._instance.loop.create_future()
 
         async def contend(position: int, contender: Awaitable[Any]) -> None:
             try:
-                winner.set_result((position, await contender))
-            except Exception as error:
-                winner.set_exception(error)
+                result = await contender
+                # The race may have been cancelled just now.
+                if not winner.done():
+                    winner.set_result((position, result))
+            except (Exception, Continue) as error:
+                if not winner.done():
+                    winner.set_exception(error)
             # At once, so that no other wait takes a signal that nobody would get.
             cancel_all(but=asyncio.current_task())
 
@@ -253,6 +211,7 @@ class Context:
 
         return register
 
+    @must_be_awaited
     async def updates_done(self) -> None:
         """Waits until no handler of an update is at work, and so may still change the state."""
         self._awaits_updates = True
@@ -266,7 +225,7 @@ class Context:
         """Sends a signal to another instance, exactly once. It is dropped if there is none."""
         text = payloads.dump(data, f"the data of {signal.title}", self._instance.max_bytes)
         message: _wire.TurnCommand = {"type": "send", "number": 0, "name": signal.name, "id": id}
-        self._instance.add(message | {"input": text, "app": app}, _caller())
+        self._instance.add(message | {"input": text, "app": app}, places.of_caller())
 
     def continue_as_new(
         self, workflow: "Workflow[Unpack[Arguments], Any]", *arguments: "Unpack[Arguments]"
@@ -289,9 +248,14 @@ class Context:
         return datetime.fromtimestamp(self._instance.loop.now, timezone.utc)
 
     @cached_property
+    def _random(self) -> random.Random:
+        return random.Random(self._instance.run)
+
+    @property
     def random(self) -> random.Random:
         """Random numbers, which are not secret."""
-        return random.Random(self._instance.run)
+        self._instance.check_may_change()
+        return self._random
 
     def uuid(self) -> uuid.UUID:
         """A new id."""
@@ -304,6 +268,7 @@ class Context:
         """
         instance = self._instance
         if name not in self._patches:
+            instance.check_may_change()
             is_stored = name in instance.turn.get("patches", ())
             self._patches[name] = is_stored or not instance.is_replaying
             if not instance.is_replaying:
@@ -312,6 +277,7 @@ class Context:
 
     def set_status(self, status: object) -> None:
         """Sets the custom status, which operators see and can search for."""
+        self._instance.check_may_change()
         self._instance.new_status = payloads.dump(status, "the status", self._instance.max_bytes)
 
     @cached_property
@@ -331,6 +297,7 @@ class Context:
     def _message(
         self, kind: str, expected: type, definition: Any, arguments: tuple[Any, ...]
     ) -> _wire.TurnCommand:
+        self._instance.check_may_change()
         if not isinstance(definition, expected):
             raise TypeError(f"{definition!r} lacks the decorator @{expected.__name__.lower()}")
         declared = cast(Definition, definition)
@@ -383,7 +350,7 @@ class Context:
             message: _wire.TurnCommand = {"type": kind, "number": 0, "name": name}
             if timeout is not None:
                 message["at"] = millis(self._time_of(timeout))
-            timer = instance.add(message, _caller(), on_outcome=lambda _: _resolve(future))
+            timer = instance.add(message, places.of_caller(), on_outcome=lambda _: _resolve(future))
 
         instance.conditions[future] = condition
         holds = False

@@ -10,7 +10,10 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import BuiltinFunctionType, CodeType, FrameType, MethodDescriptorType
-from typing import Any
+from typing import Any, NoReturn
+
+from outrigger._workflows import places
+from outrigger._workflows.places import module_of, package_of, stack_from
 
 CLOCK = "reads the clock: use ctx.now()"
 RANDOM = "makes a random value: use ctx.random or ctx.uuid()"
@@ -30,12 +33,21 @@ DEBUGGERS = {"bdb", "pydevd", "_pydevd_bundle", "debugpy"}
 # What these packages do has no influence on a workflow.
 EXEMPT = DEBUGGERS | {"importlib", "linecache", "warnings", "weakref", "zoneinfo"}
 EXEMPT |= {"logging", "loguru", "structlog", "opentelemetry", "sentry_sdk", "prometheus_client"}
-LIBRARIES = {"outrigger", *sys.stdlib_module_names}
+# The module that calls the code of a workflow.
+RUNNER = "outrigger._workflows.instance"
 # Those that `sys.monitoring` does not reserve for debuggers, profilers and the like.
 FREE_TOOL_IDS = (3, 4)
 
 
-class NotDeterministic(RuntimeError):
+class Mistake(RuntimeError):
+    """An error of a workflow's code, whose message begins with its `place` if that is known."""
+
+    def __init__(self, deed: str, place: str | None) -> None:
+        super().__init__(f"{place or 'the workflow'} {deed}")
+        self.place = place
+
+
+class NotDeterministic(Mistake):
     """The code of a workflow has done something that a replay would not repeat."""
 
 
@@ -46,49 +58,37 @@ class _Thread(threading.local):
 _thread = _Thread()
 
 
-def _package(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__", "")).partition(".")[0]
-
-
-def stack_from(frame: FrameType | None) -> Iterator[FrameType]:
-    while frame is not None:
-        yield frame
-        frame = frame.f_back
-
-
 def is_debugged(frame: FrameType | None) -> bool:
-    return any(_package(caller) in DEBUGGERS for caller in stack_from(frame))
+    return any(package_of(caller) in DEBUGGERS for caller in stack_from(frame))
 
 
-def is_of_app(frame: FrameType) -> bool:
-    path = frame.f_code.co_filename
-    return not path.startswith("<") and "-packages" not in path and _package(frame) not in LIBRARIES
+def report(mistake: Mistake) -> None:
+    """Pauses the instance that this thread runs, even if its code catches the error."""
+    if _thread.report is not None:
+        _thread.report(mistake)
 
 
-def place_in(frame: FrameType | None) -> str:
-    """The file and line of the innermost code of the app, or else of any library."""
-    fallback = "an unknown place"
-    for caller in stack_from(frame):
-        if is_of_app(caller):
-            return f"{caller.f_code.co_filename}:{caller.f_lineno}"
-        if _package(caller) not in LIBRARIES:
-            fallback = f"{caller.f_code.co_filename}:{caller.f_lineno}"
-    return fallback
+def refuse(deed: str) -> NoReturn:
+    error = NotDeterministic(deed, places.of_stack(sys._getframe()))
+    report(error)
+    raise error
 
 
 def _check(name: str, owner: object, frame: FrameType) -> None:
-    report = _thread.report
     # Any other generator may have a seed, as that of the context has.
     is_seeded = isinstance(owner, random.Random) and owner is not random.random.__self__  # type: ignore[attr-defined]
-    if report is None or is_seeded:
-        return
+    if _thread.report is not None and not is_seeded and not _is_exempt(frame):
+        refuse(f"calls {name}(), which {FORBIDDEN[name]}")
+
+
+def _is_exempt(frame: FrameType) -> bool:
     for caller in stack_from(frame):
-        if _package(caller) in EXEMPT or caller.f_code.co_name == "__del__":
-            return
-    error = NotDeterministic(f"{place_in(frame)} calls {name}(), which {FORBIDDEN[name]}")
-    # The code may catch the error, and must not go on as if nothing had happened.
-    report(error)
-    raise error
+        if package_of(caller) in EXEMPT or caller.f_code.co_name == "__del__":
+            return True
+        # A tracing library may wrap the whole thread, which must not exempt all that runs in it.
+        if module_of(caller) == RUNNER:
+            break
+    return False
 
 
 def _profile(frame: FrameType, event: str, called: Any) -> None:

@@ -10,16 +10,24 @@ for its running steps and children. Only then is the code interrupted, and its w
 import asyncio
 import inspect
 import logging
-import traceback
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
+from enum import Enum, auto
 from typing import Any
 
 from outrigger import _wire
 from outrigger._errors import InvalidValue, Rejected
-from outrigger._workflows import guard, payloads
+from outrigger._workflows import guard, payloads, places
 from outrigger._workflows.definitions import Definition, Request
+from outrigger._workflows.endings import (
+    CompensationFailed,
+    Continue,
+    Ending,
+    Outcome,
+    refusal,
+    sole_cause,
+)
 from outrigger._workflows.journal import MESSAGES, WORK, Command, Journal
 from outrigger._workflows.loop import Loop, Task
 
@@ -29,15 +37,20 @@ DEFAULT_MAX_BYTES = 4 << 20
 log = logging.getLogger("outrigger")
 
 Handlers = dict[str, tuple[Request, Callable[..., Any]]]
-Ending = tuple[str, str | None, _wire.CodeError | None]
-"""The outcome, the value and the error with which a run ends."""
 
 
-class Continue(BaseException):
-    """Raised by `continue_as_new`. Like a cancellation, it passes `except Exception`."""
+class Cancellation(Enum):
+    NONE = auto()
+    PENDING = auto()
+    """It has arrived, and the code has yet to see it."""
+    DELIVERED = auto()
 
-    def __init__(self, input: str) -> None:
-        self.input = input
+
+class Undo(Enum):
+    NOT_BEGUN = auto()
+    PREPARING = auto()
+    """The function has ended. Its other branches are stopped, and may still add compensations."""
+    COMPENSATING = auto()
 
 
 class UnknownWorkflow(Exception):
@@ -58,8 +71,6 @@ class Instance:
         self.journal = Journal()
         self.loop = Loop(self._set_timer)  # type: ignore[abstract]
         self.is_replaying = True
-        self.is_sealed = False
-        """Set while the code must not change anything: in a query, and after `close`."""
         self.max_bytes = DEFAULT_MAX_BYTES
         self.turn: _wire.WorkflowTurn = {"time": 0, "events": [], "commands": []}
         self.activations = 0
@@ -76,17 +87,18 @@ class Instance:
         self._make_context = make_context
         self._main: Task | None = None
         self._handler: Task | None = None
-        self._undoing: Task | None = None
         self._queued_updates: deque[_wire.TurnEvent] = deque()
-        self._is_cancelled = False
-        self._is_cancel_pending = False
-        """Whether the code has yet to see the cancellation."""
+        self._is_answering = False
+        self._is_closed = False
+
+        self._cancellation = Cancellation.NONE
+        self._undo = Undo.NOT_BEGUN
         self._is_stopping = False
-        self._has_stopped_for_undo = False
+        """Whether the code is interrupted as soon as no step and no child runs."""
         self._error: BaseException | None = None
-        self._outcome: Ending | None = None
-        """How the function has ended. The run may still have to undo its work."""
-        self._ending: Ending | None = None
+        self._function_ending: Ending | None = None
+        self._run_ending: Ending | None = None
+        """The same, once updates have their answers and any work has been undone."""
 
     def replay(self, turns: list[_wire.WorkflowTurn], max_bytes: int = DEFAULT_MAX_BYTES) -> None:
         """Raises `Diverged` or `UnknownWorkflow`."""
@@ -110,13 +122,14 @@ class Instance:
     def result(self, token: str) -> _wire.TurnResult:
         """Ends the turn that `advance` has run."""
         if self._error is not None:
-            error = payloads.describe(self._error, _place_of(self._error))
+            error = payloads.describe(self._error, self._place_to_add(self._error))
             return {"token": token, "outcome": "raised", "error": error}
 
+        ending = self._run_ending
         # While it stops, nothing new begins. At its end, nothing waits for a timer.
-        kinds = MESSAGES if self._is_stopping else MESSAGES + WORK if self._ending else None
+        kinds = MESSAGES if self._is_stopping else MESSAGES + WORK if ending else None
         commands, withdrawn = self.journal.flush(kinds)
-        outcome, value, refusal = self._ending or ("waiting", None, None)
+        outcome = ending.outcome.value if ending else "waiting"
         result: _wire.TurnResult = {"token": token, "outcome": outcome, "commands": commands}
         if withdrawn:
             result["withdrawn"] = withdrawn
@@ -124,14 +137,18 @@ class Instance:
             result["patches"], self.new_patches = self.new_patches, []
         if self.new_status is not None:
             result["status"], self.new_status = self.new_status, None
-        if value is not None:
-            result["value"] = value
-        if refusal is not None:
-            result["error"] = refusal
-        if outcome == "continued":
-            cancel: list[_wire.TurnEvent] = [{"type": "cancel"}] if self._is_cancel_pending else []
-            result["carried"] = [*self.signals, *self._queued_updates, *cancel]
-        elif self._ending and self.signals:
+        if ending is None:
+            return result
+
+        if ending.value is not None:
+            result["value"] = ending.value
+        if ending.refusal is not None:
+            result["error"] = ending.refusal
+        if ending.outcome is Outcome.CONTINUED:
+            result["carried"] = [*self.signals, *self._queued_updates]
+            if self._cancellation is Cancellation.PENDING:
+                result["carried"].append({"type": "cancel"})
+        elif self.signals:
             names = ", ".join(sorted({str(signal.get("name")) for signal in self.signals}))
             log.warning("the workflow %s has ended without taking signals: %s", self.id, names)
         return result
@@ -149,28 +166,37 @@ class Instance:
         call = _prepare(self.queries, "query", query["name"], query.get("input"))
         if not callable(call):
             return {"token": token, "outcome": "raised", "error": call}
-        self.is_sealed = True
+        self._is_answering = True
         try:
             value = payloads.dump(call(), f"the answer to {query['name']}", max_bytes)
         except Exception as error:
             return {"token": token, "outcome": "raised", "error": payloads.describe(error)}
         finally:
-            self.is_sealed = False
+            self._is_answering = False
         return {"token": token, "outcome": "returned", "value": value}
 
     def close(self) -> None:
-        self.is_sealed = True
-        self.loop.close()
+        self._is_closed = True
+        # Until its end, the run may still take the errors of its steps, here or on another worker.
+        self.loop.is_quiet = self._run_ending is None
+        # This runs `finally` blocks, which must have no effect.
+        with guard.guarded(lambda _: None):
+            self.loop.close()
+
+    def check_may_change(self) -> None:
+        if self._is_closed:
+            # The one error that neither `except Exception` nor a finalizer sees as a failure.
+            raise GeneratorExit
+        if self._is_answering:
+            raise RuntimeError("a query must only read: it cannot start, change or draw anything")
 
     def add(self, message: _wire.TurnCommand, place: str, **options: Any) -> Command:
-        if self.is_sealed:
-            raise RuntimeError("a query must not start anything, or wait")
+        self.check_may_change()
         return self.journal.add(Command(message, place, **options))
 
     def _set_timer(self, when: float, fire: Callable[[], None]) -> Callable[[], None]:
         message: _wire.TurnCommand = {"type": "sleep", "number": 0, "name": "", "at": millis(when)}
-        place = guard.place_in(inspect.currentframe())
-        command = self.add(message, place, on_outcome=lambda _: fire())
+        command = self.add(message, places.of_caller(), on_outcome=lambda _: fire())
         return lambda: self.journal.withdraw(command)
 
     def _fail(self, error: BaseException) -> None:
@@ -179,11 +205,13 @@ class Instance:
     def _apply(self, turn: _wire.WorkflowTurn) -> None:
         self.turn = turn
         self.loop.now = max(self.loop.now, turn["time"] / 1000)
+        # A cancellation may have given up code that the guard had stopped. It must stop there again.
+        is_guarded = not self.is_replaying or any(one["type"] == "cancel" for one in turn["events"])
         with self.loop.entered():
             for event in turn["events"]:
                 self.activations += 1
-                self._take(event)
-                with nullcontext() if self.is_replaying else guard.guarded(self._fail):
+                with guard.guarded(self._fail) if is_guarded else nullcontext():
+                    self._take(event)
                     self._settle()
 
     def _take(self, event: _wire.TurnEvent) -> None:
@@ -210,14 +238,13 @@ class Instance:
 
     def _cancel(self) -> None:
         # An operator gives up a paused instance like this. A failed compensation is never skipped.
-        if self._error is not None and self._undoing is None:
+        if self._error is not None and self._undo is not Undo.COMPENSATING:
             self._error = None
-            self._outcome = self._outcome or ("cancelled", None, None)
-        elif self._is_cancelled:
+            self._function_ending = self._function_ending or Ending(Outcome.CANCELLED)
+        elif self._cancellation is not Cancellation.NONE:
             return
-        self._is_cancelled = True
-        self._is_cancel_pending = True
-        if self._outcome is None:
+        self._cancellation = Cancellation.PENDING
+        if self._function_ending is None:
             self._stop()
 
     def _stop(self) -> None:
@@ -227,7 +254,7 @@ class Instance:
 
     def _settle(self) -> None:
         self.loop.run_until_idle()
-        while self._error is None and self._ending is None:
+        while self._error is None and self._run_ending is None:
             if not (self._wake() or self._handle_update() or self._end() or self._interrupt()):
                 return
             self.loop.run_until_idle()
@@ -245,21 +272,27 @@ class Instance:
         return False
 
     def _handle_update(self) -> bool:
-        if (
-            not self._queued_updates
-            or self.is_handling_update
-            or self._outcome
-            or self._is_stopping
-        ):
+        takes_updates = not (self.is_handling_update or self._function_ending or self._is_stopping)
+        if not (takes_updates and self._queued_updates):
             return False
-        self._handler = self.loop.create_task(self._update(self._queued_updates.popleft()))
+        update = self._queued_updates.popleft()
+        name = str(update.get("name"))
+        reply: _wire.TurnCommand = {"type": "reply", "number": 0, "name": str(update.get("id"))}
+        call = _prepare(self.updates, "update", name, update.get("value"))
+        if callable(call):
+            self._handler = self.loop.create_task(self._update(name, call, reply))
+        elif not self.is_replaying:
+            # The history leaves this answer out, and mostly the update too. So it gets no task,
+            # which would change the numbers of later ones.
+            self.journal.add(Command(reply | {"error": call}, places.UNKNOWN))
         return True
 
     def _interrupt(self) -> bool:
         if not self._is_stopping or self.journal.running():
             return False
         self._is_stopping = False
-        self._is_cancel_pending = False
+        if self._cancellation is Cancellation.PENDING:
+            self._cancellation = Cancellation.DELIVERED
         pending = self.journal.pending()
         waiters = list(self.conditions)
 
@@ -276,88 +309,88 @@ class Instance:
         return True
 
     def _end(self) -> bool:
-        if self._outcome is None or self._undoing:
+        """Takes the next step from the end of the function to that of the run, if it can."""
+        ending = self._function_ending
+        if ending is None or self._undo is Undo.COMPENSATING:
             return False
-        is_handling = self.is_handling_update
-        if self._outcome[0] in ("returned", "continued"):
-            # An update that has begun gets its answer.
-            self._ending = None if is_handling else self._outcome
-            return not is_handling
-
-        # Other branches may still be at work, and may add compensations.
-        if not self._has_stopped_for_undo:
-            self._has_stopped_for_undo = True
+        if ending.undoes_work and self._undo is Undo.NOT_BEGUN:
+            self._undo = Undo.PREPARING
             self._stop()
-            return True
-        if self._is_stopping or is_handling:
+        elif self.is_handling_update:
+            # An update that has begun gets its answer.
             return False
-        self._undoing = self.loop.create_task(self._undo())
+        elif not ending.undoes_work:
+            self._run_ending = ending
+        elif self._is_stopping:
+            return False
+        else:
+            self._undo = Undo.COMPENSATING
+            self.loop.create_task(self._compensate())
         return True
 
     async def _run(self, input: str | None) -> None:
         workflow = self._workflows[self.name]
-        outcome: Ending
         try:
             arguments = payloads.unpack(workflow.parameters, input, "the workflow's input")
             value = await workflow.function(self._make_context(self), **arguments)
             output = payloads.dump(value, f"the result of {workflow.title}", self.max_bytes)
-            outcome = ("returned", output, None)
-        except Continue as continued:
-            outcome = ("continued", continued.input, None)
-        except GeneratorExit:
-            raise
+            ending = Ending(Outcome.RETURNED, output)
         except BaseException as raised:
-            error = _sole_cause(raised)
-            if isinstance(error, Rejected):
-                outcome = ("rejected", None, {"type": "Rejected", "message": error.message})
-            elif isinstance(error, asyncio.CancelledError) and self._is_cancelled:
-                outcome = ("cancelled", None, None)
-            else:
-                return self._fail(error)
-        self._outcome = self._outcome or outcome
+            match sole_cause(raised):
+                case Continue() as continued:
+                    ending = Ending(Outcome.CONTINUED, continued.input)
+                case Rejected() as rejected:
+                    ending = Ending(Outcome.REJECTED, refusal=refusal(rejected.message))
+                case asyncio.CancelledError() if self._cancellation is not Cancellation.NONE:
+                    ending = Ending(Outcome.CANCELLED)
+                case error:
+                    return self._fail(error)
+        self._function_ending = self._function_ending or ending
 
-    async def _update(self, update: _wire.TurnEvent) -> None:
-        name = str(update.get("name"))
-        reply: _wire.TurnCommand = {"type": "reply", "number": 0, "name": str(update.get("id"))}
-        call = _prepare(self.updates, "update", name, update.get("value"))
+    async def _update(self, name: str, call: Callable[[], Any], reply: _wire.TurnCommand) -> None:
         place = f"the handler of {name}"
         try:
-            if callable(call):
-                value = call()
-                value = await value if inspect.isawaitable(value) else value
-                reply["input"] = payloads.dump(value, f"the answer to {name}", self.max_bytes)
-            else:
-                reply["error"] = call
-        except Rejected as refusal:
-            reply["error"] = {"type": "Rejected", "message": refusal.message}
-        except asyncio.CancelledError:
-            reply["error"] = {"type": "Rejected", "message": "the workflow is being undone"}
-        except Continue:
-            return self._fail(RuntimeError(f"{place} must leave continue_as_new to the workflow"))
-        except Exception as error:
-            return self._fail(error)
+            value = call()
+            value = await value if inspect.isawaitable(value) else value
+            reply["input"] = payloads.dump(value, f"the answer to {name}", self.max_bytes)
+        except BaseException as raised:
+            match sole_cause(raised):
+                case Rejected() as rejected:
+                    reply["error"] = refusal(rejected.message)
+                case asyncio.CancelledError():
+                    reply["error"] = refusal("the workflow is being undone")
+                case Continue():
+                    mistake = f"{place} must leave continue_as_new to the workflow"
+                    return self._fail(RuntimeError(mistake))
+                case error:
+                    return self._fail(error)
         self.journal.add(Command(reply, place, compares_input=False))
 
-    async def _undo(self) -> None:
+    async def _compensate(self) -> None:
         try:
             while self.compensations:
                 await self.compensations.pop()()
         except Exception as error:
             # A refusal too: the work is not undone, so somebody has to look at it.
             return self._fail(CompensationFailed(str(error)).with_traceback(error.__traceback__))
-        self._ending = self._outcome
+        self._run_ending = self._function_ending
 
     def _state(self) -> str:
         if self._error is not None:
-            return f"the code raises {self._error!r} at {_place_of(self._error)}"
-        if self._outcome is not None or self._main is None:
-            function = self._workflows[self.name].function.__code__
-            return f"the workflow at {function.co_filename}:{function.co_firstlineno} has ended"
-        return f"the code waits at {_place_of_wait(self._main)}"
+            place = self._place_to_add(self._error)
+            return f"the code raises {self._error!r}" + (f" at {place}" if place else "")
+        if self._function_ending is not None or self._main is None:
+            return f"the workflow at {self._place_of_function()} has ended"
+        return f"the code waits at {places.of_wait(self._main)}"
 
+    def _place_to_add(self, error: BaseException) -> str | None:
+        """Where `error` was raised, unless its message says so itself."""
+        if isinstance(error, guard.Mistake) and error.place:
+            return None
+        return places.of_error(error) or self._place_of_function()
 
-class CompensationFailed(Exception):
-    pass
+    def _place_of_function(self) -> str:
+        return places.of_function(self._workflows[self.name].function)
 
 
 def millis(seconds: float) -> int:
@@ -378,30 +411,3 @@ def _prepare(
     except InvalidValue as error:
         return {"type": "Unhandled", "message": error.message}
     return lambda: handler(*arguments.values())
-
-
-def _sole_cause(error: BaseException) -> BaseException:
-    """The error that stands for those of a `TaskGroup`: a bug, if there is one, or a refusal."""
-    causes = [_sole_cause(inner) for inner in getattr(error, "exceptions", ())]
-    bugs = [cause for cause in causes if not isinstance(cause, Rejected)]
-    return (bugs or causes or [error])[0]
-
-
-def _place_of(error: BaseException) -> str | None:
-    if isinstance(error, guard.NotDeterministic) and " calls " in str(error):
-        return None
-    frames = traceback.walk_tb(error.__traceback__)
-    places = [
-        f"{frame.f_code.co_filename}:{line}" for frame, line in frames if guard.is_of_app(frame)
-    ]
-    return places[-1] if places else None
-
-
-def _place_of_wait(task: Task) -> str:
-    place = "an unknown place"
-    coroutine: Any = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
-        if guard.is_of_app(frame):
-            place = f"{frame.f_code.co_filename}:{frame.f_lineno}"
-        coroutine = coroutine.cr_await
-    return place

@@ -12,6 +12,9 @@ from outrigger._workflows.payloads import agrees, parse
 
 WORK = ("step", "child")
 MESSAGES = ("send", "reply")
+# A replay knows by this command that a step was to be retried. So it is stored even if the code
+# has stopped waiting for it, or has ended, within the same turn.
+BACKOFF = "backoff"
 SHOWN_CHARACTERS = 200
 NOUNS = {
     "step": "the step {}",
@@ -79,7 +82,10 @@ class Journal:
 
     def withdraw(self, command: Command, *, tell: bool = True) -> None:
         """The code no longer waits for `command`. A step or a child stays open until it ends."""
-        self._unsent.pop(command, None)
+        if command.message["type"] == BACKOFF:
+            command.on_outcome = None
+        else:
+            self._unsent.pop(command, None)
         number = command.message["number"]
         if self._open.get(number) is command:
             if command.message["type"] not in WORK:
@@ -102,7 +108,9 @@ class Journal:
 
     def flush(self, kinds: Sequence[str] | None) -> tuple[list[_wire.TurnCommand], list[int]]:
         """Ends a new turn. Returns its commands of these `kinds`, and the withdrawn numbers."""
-        commands = [one for one in self._unsent if kinds is None or one.message["type"] in kinds]
+        commands = [
+            one for one in self._unsent if kinds is None or one.message["type"] in (*kinds, BACKOFF)
+        ]
         for command in commands:
             self._mark_stored(command, self._last_number + 1)
         withdrawn = list(self._withdrawn)

@@ -5,14 +5,21 @@ Code can therefore use `asyncio.gather`, `TaskGroup`, locks, queues, `sleep` and
 
 import asyncio
 import logging
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import Context
-from itertools import count
+from itertools import count, takewhile
 from typing import Any, NoReturn
 
-from outrigger._workflows.guard import NotDeterministic
+from outrigger._workflows import guard, places
+
+# How often code may wait again while it is being closed, as in nested `finally` blocks.
+CLOSING_WAITS_MAX = 100
+# The functions of asyncio that put coroutines into a set, and the parameters that have them.
+# `__init__` is that of the iterator which `as_completed` returns from Python 3.13 on.
+UNORDERED = {"as_completed": "fs", "__init__": "aws", "wait": "fs"}
 
 log = logging.getLogger("outrigger")
 
@@ -40,15 +47,38 @@ class Task(asyncio.Task[Any]):
 
 
 def _refuse(*arguments: object, **options: object) -> NoReturn:
-    raise NotDeterministic("a workflow cannot do I/O or use threads: move that into a step")
+    guard.refuse("does I/O or uses a thread: move that into a step")
+
+
+class Closed(BaseException):
+    """Ends code that still waits. It is no cancellation, so only `finally` blocks see it."""
+
+
+def _given_together(coroutine: object) -> list[Any]:
+    """`coroutine`, or all that `as_completed` was given with it, in the order of the code.
+
+    asyncio would start them in the order of their addresses, which a replay does not repeat.
+    """
+    stack = places.stack_from(sys._getframe(2))
+    for frame in takewhile(lambda frame: places.module_of(frame) == "asyncio.tasks", stack):
+        if parameter := UNORDERED.get(frame.f_code.co_name):
+            given = frame.f_locals.get(parameter)
+            if not isinstance(given, (list, tuple)):
+                guard.refuse("starts coroutines in no fixed order: pass a list of tasks")
+            if any(one is coroutine for one in given):
+                return [one for one in dict.fromkeys(given) if asyncio.iscoroutine(one)]
+    return [coroutine]
 
 
 class Loop(asyncio.AbstractEventLoop):
     def __init__(self, set_timer: SetTimer) -> None:
         self.now = 0.0
+        self.is_quiet = False
+        """Whether errors that no code has taken stay out of the log."""
         self._set_timer = set_timer
         self._ready: deque[asyncio.Handle] = deque()
         self._tasks: dict[Task, None] = {}
+        self._started_ahead: dict[object, Task] = {}
         self._timers: dict[int, Callable[[], None]] = {}
         self._numbers = count(1)
 
@@ -70,11 +100,14 @@ class Loop(asyncio.AbstractEventLoop):
     def close(self) -> None:
         """Ends the code that still waits. Otherwise the garbage collector would, in any thread."""
         with self.entered():
-            for task in list(self._tasks):
+            while self._tasks:
+                task, _ = self._tasks.popitem()
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
-                with suppress(BaseException):
-                    task.get_coro().close()
-        self._tasks.clear()
+                try:
+                    for _ in range(CLOSING_WAITS_MAX):
+                        task.get_coro().throw(Closed())
+                except BaseException:  # noqa: S112
+                    continue
         self._ready.clear()
 
     def time(self) -> float:
@@ -114,14 +147,21 @@ class Loop(asyncio.AbstractEventLoop):
         return future
 
     def create_task(self, coroutine: Any, **options: Any) -> Task:  # type: ignore[override]
-        given = {name: value for name, value in options.items() if value is not None}
-        task = Task(coroutine, next(self._numbers), loop=self, **given)
+        if coroutine not in self._started_ahead:
+            given = {name: value for name, value in options.items() if value is not None}
+            for one in _given_together(coroutine):
+                self._started_ahead[one] = self._start(one, given)
+        return self._started_ahead.pop(coroutine)
+
+    def _start(self, coroutine: Any, options: dict[str, Any]) -> Task:
+        task = Task(coroutine, next(self._numbers), loop=self, **options)
         self._tasks[task] = None
         task.add_done_callback(lambda _: self._tasks.pop(task, None))
         return task
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        log.warning("in a workflow: %s", context["message"], exc_info=context.get("exception"))
+        if not self.is_quiet:
+            log.warning("in a workflow: %s", context["message"], exc_info=context.get("exception"))
 
     def get_debug(self) -> bool:
         return False

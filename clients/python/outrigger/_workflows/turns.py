@@ -6,10 +6,11 @@ import sys
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from queue import SimpleQueue
 
 from outrigger import _wire
-from outrigger._workflows import guard, payloads
+from outrigger._workflows import guard, payloads, places
 from outrigger._workflows.context import Context
 from outrigger._workflows.definitions import Definition
 from outrigger._workflows.instance import Instance, UnknownWorkflow
@@ -61,23 +62,29 @@ class Turns:
             if self._current is None or self._looks < BLOCKED_LOOKS or guard.is_debugged(frame):
                 return
             token, instance = self._current
-            blocked = self._thread
+            place = places.of_stack(frame) or "the workflow"
+            # This ends an endless loop. Python has no other way to stop a thread.
+            # The thread cannot end while the lock is held, so its id is still its own.
+            blocked = ctypes.c_ulong(self._thread.ident or 0)
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(blocked, ctypes.py_object(Blocked))
             self._current = None
             self._start_thread()
 
-        message = f"{guard.place_in(frame)} blocks its worker: await something, or use a step"
+        message = f"{place} blocks its worker: await something, or use a step"
         log.error("the workflow %s is paused: %s", instance.id, message)
         error: _wire.CodeError = {"type": "NotDeterministic", "message": message}
         self._respond({"token": token, "outcome": "raised", "error": error})
-        # This ends an endless loop. Python has no other way to stop a thread.
-        thread_id = ctypes.c_ulong(blocked.ident or 0)
-        ctypes.pythonapi.PyThreadState_SetAsyncExc(thread_id, ctypes.py_object(Blocked))
 
     def _start_thread(self) -> None:
         self._thread = threading.Thread(target=self._work, name="outrigger-turns", daemon=True)
         self._thread.start()
 
     def _work(self) -> None:
+        # The code may have reached its wait just as it was given up.
+        with suppress(Blocked):
+            self._take_jobs()
+
+    def _take_jobs(self) -> None:
         while job := self._jobs.get():
             item, max_bytes = job
             instance = self._find(item)
@@ -88,13 +95,15 @@ class Turns:
             self._current = (item["token"], instance)
             result = _run(instance, item, max_bytes)
             with self._lock:
-                if self._thread is not threading.current_thread():
-                    return
-                self._current = None
+                is_given_up = self._thread is not threading.current_thread()
+                if not is_given_up:
+                    self._current = None
+            if is_given_up:
+                return instance.close()
             self._keep(item, instance, result)
             self._respond(result)
-        for instance in self._cache.values():
-            instance.close()
+        while self._cache:
+            self._cache.popitem()[1].close()
 
     def _find(self, item: _wire.TurnItem) -> Instance | None:
         if after := item.get("after"):
@@ -103,7 +112,8 @@ class Turns:
 
     def _keep(self, item: _wire.TurnItem, instance: Instance, result: _wire.TurnResult) -> None:
         after = item.get("after")
-        if item.get("query") and after:
+        # An instance that has replayed further turns is no longer the one that `after` names.
+        if item.get("query") and after and not item["history"]:
             self._cache[after] = instance
         elif item.get("next") and result["outcome"] == "waiting":
             self._cache[item["token"]] = instance
