@@ -235,3 +235,18 @@ def test_a_branch_of_a_race_can_continue_as_new() -> None:
 
     workflow: Any = Workflow(again, None, None)
     assert Driver(workflow).start()["outcome"] == "continued"
+
+
+def test_children_with_one_input_are_told_apart_by_their_stored_ids() -> None:
+    ids = ["a", "b"]
+
+    async def parent(ctx: Context) -> Any:
+        children = {id: ctx.child(other, 1, id=id) for id in ids}
+        return [await children["a"], await children["b"]]
+
+    driver = Driver(Workflow(parent, None, None), is_cached=False)
+    driver.start()
+    for command, id in zip(driver.history[0]["commands"], ids, strict=True):
+        command["id"] = id
+    ids.reverse()
+    assert driver.turn(done(1, "A"), done(2, "B"))["value"] == '["A","B"]'

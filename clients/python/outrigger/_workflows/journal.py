@@ -47,6 +47,11 @@ class Command:
         # A further attempt is known by its key, since a rerun may have given it another input.
         if self.message["type"] == "step" and "id" in self.message:
             return stored["type"] == "step" and stored.get("id") == self.message["id"]
+        # Two children with one input, or two timers, may be asked for in another order than before.
+        for field in ("id", "at"):
+            given, known = self.message.get(field), stored.get(field)
+            if given is not None and known is not None and given != known:
+                return False
         return self._is_like(stored) and stored.get("input") == self.message.get("input")
 
     def is_close_to(self, stored: _wire.TurnCommand) -> bool:
