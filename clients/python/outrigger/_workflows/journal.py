@@ -12,6 +12,9 @@ from outrigger._workflows.payloads import agrees, parse
 
 WORK = ("step", "child")
 MESSAGES = ("send", "reply")
+# A replay knows by this command that a step was to be retried. So it is stored even if the code
+# has stopped waiting for it, or has ended, within the same turn.
+BACKOFF = "backoff"
 SHOWN_CHARACTERS = 200
 NOUNS = {
     "step": "the step {}",
@@ -44,6 +47,11 @@ class Command:
         # A further attempt is known by its key, since a rerun may have given it another input.
         if self.message["type"] == "step" and "id" in self.message:
             return stored["type"] == "step" and stored.get("id") == self.message["id"]
+        # Two children with one input, or two timers, may be asked for in another order than before.
+        for field in ("id", "at"):
+            given, known = self.message.get(field), stored.get(field)
+            if given is not None and known is not None and given != known:
+                return False
         return self._is_like(stored) and stored.get("input") == self.message.get("input")
 
     def is_close_to(self, stored: _wire.TurnCommand) -> bool:
@@ -79,7 +87,10 @@ class Journal:
 
     def withdraw(self, command: Command, *, tell: bool = True) -> None:
         """The code no longer waits for `command`. A step or a child stays open until it ends."""
-        self._unsent.pop(command, None)
+        if command.message["type"] == BACKOFF:
+            command.on_outcome = None
+        else:
+            self._unsent.pop(command, None)
         number = command.message["number"]
         if self._open.get(number) is command:
             if command.message["type"] not in WORK:
@@ -102,7 +113,9 @@ class Journal:
 
     def flush(self, kinds: Sequence[str] | None) -> tuple[list[_wire.TurnCommand], list[int]]:
         """Ends a new turn. Returns its commands of these `kinds`, and the withdrawn numbers."""
-        commands = [one for one in self._unsent if kinds is None or one.message["type"] in kinds]
+        commands = [
+            one for one in self._unsent if kinds is None or one.message["type"] in (*kinds, BACKOFF)
+        ]
         for command in commands:
             self._mark_stored(command, self._last_number + 1)
         withdrawn = list(self._withdrawn)
