@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     events::{begins_rerun, decoded, is_declined, time_of},
-    time::MICROS_PER_MILLI,
+    time::{MICROS_PER_MILLI, due},
 };
 use bytes::Bytes;
 use outrigger_keyspace::StoreFault;
@@ -100,19 +100,25 @@ impl WorkflowTurn {
             }),
             EventType::ChildWorkflowInstanceCreated(child) => self.commands.push(TurnCommand {
                 input: child.input,
+                id: Some(child.instance_id),
                 ..command(TurnCommandKind::Child, child.name)
             }),
             EventType::EventSent(sent) => self.commands.push(TurnCommand {
                 input: sent.input,
+                id: Some(sent.instance_id),
                 ..command(TurnCommandKind::Send, sent.name)
             }),
-            EventType::TimerCreated(timer) => self.commands.push(match timer.origin {
-                Some(Origin::ExternalEvent(signal)) => command(TurnCommandKind::Wait, signal.name),
-                Some(Origin::ActivityRetry(retry)) => {
-                    command(TurnCommandKind::Backoff, retry.task_execution_id)
-                }
-                _ => command(TurnCommandKind::Sleep, String::new()),
-            }),
+            EventType::TimerCreated(timer) => {
+                let (kind, name) = match timer.origin {
+                    Some(Origin::ExternalEvent(signal)) => (TurnCommandKind::Wait, signal.name),
+                    Some(Origin::ActivityRetry(retry)) => {
+                        (TurnCommandKind::Backoff, retry.task_execution_id)
+                    }
+                    _ => (TurnCommandKind::Sleep, String::new()),
+                };
+                let at = due(timer.fire_at.as_ref()).map(|due_us| due_us / MICROS_PER_MILLI);
+                self.commands.push(TurnCommand { at, ..command(kind, name) });
+            }
             other => self.events.extend(TurnEvent::of(other)),
         }
     }
