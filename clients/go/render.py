@@ -14,6 +14,8 @@ OPERATIONS = [
     "AppendToStream",
     "AwaitProjection",
     "CancelSaga",
+    "CancelWorkflow",
+    "ConnectWorker",
     "DeleteState",
     "ExecuteActorStateTransaction",
     "ExecuteStateTransaction",
@@ -22,22 +24,31 @@ OPERATIONS = [
     "GetMetadata",
     "GetState",
     "GetWorkflow",
+    "GetWorkflowResult",
+    "HeartbeatStep",
     "InvokeActor",
     "InvokeService",
     "ListState",
+    "PostWorkerResults",
     "PublishEvent",
     "QueryStateAlpha1",
+    "QueryWorkflow",
     "RaiseEventWorkflow",
     "ReadStream",
     "RegisterActorReminder",
     "RegisterActorTimer",
     "RenewLock",
     "SaveState",
+    "SignalWithStartWorkflow",
+    "SignalWorkflow",
     "StartSaga",
+    "StartWorkflow",
+    "TerminateWorkflow",
     "TryLockAlpha1",
     "UnlockAlpha1",
     "UnregisterActorReminder",
     "UnregisterActorTimer",
+    "UpdateWorkflow",
 ]
 # The client reads one field of this large response.
 ROUTE_ONLY = {"GetMetadata"}
@@ -53,6 +64,16 @@ INLINE_NAMES = {
     "RegisterActorReminderBody.failurePolicy": "FailurePolicy",
     "FailurePolicy.constant": "ConstantRetries",
     "SaveStateItem.options": "WriteOptions",
+    "ConnectWorkerBody.timeouts": "StepTimeouts",
+    "PostWorkerResultsBody.steps": "StepResult",
+    "PostWorkerResultsBody.turns": "TurnResult",
+}
+# The document spells these out in a request, and names them where a response has them.
+NAMED_ELSEWHERE = {
+    "StepResult.error": "CodeError",
+    "TurnResult.carried": "TurnEvent",
+    "TurnResult.commands": "TurnCommand",
+    "TurnResult.error": "CodeError",
 }
 SCALARS = {"string": "string", "boolean": "bool", "number": "float64"}
 ANY_JSON = "json.RawMessage"
@@ -92,6 +113,8 @@ class Types:
         (kind,) = {kinds} if isinstance(kinds, str) else set(kinds) - {"null"}
         if kind == "array":
             return "[]" + self.of(schema["items"], place)
+        if place in NAMED_ELSEWHERE:
+            return self.of(self.schemas[NAMED_ELSEWHERE[place]], NAMED_ELSEWHERE[place])
         if kind == "object" and "properties" in schema:
             return self.struct(schema, INLINE_NAMES[place] if "." in place else place)
         if kind == "object":

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -32,6 +33,7 @@ type App struct {
 	id            atomic.Pointer[string]
 	subscriptions []subscription
 	actorTypes    []string
+	workers       []Worker
 }
 
 // NewApp returns an app whose transactions commit to this state store.
@@ -49,6 +51,17 @@ func NewApp(state *State) *App {
 // Mount adds any handler under a pattern of http.ServeMux.
 func (a *App) Mount(pattern string, handler http.Handler) {
 	a.mux.Handle(pattern, handler)
+}
+
+// Worker works beside the handlers of an [App], as a workflow.Worker does.
+type Worker interface {
+	// Serve works until ctx is done. It then finishes what it has begun, and returns nil.
+	Serve(ctx context.Context) error
+}
+
+// AddWorker has [App.ListenAndServe] run a worker. If the worker fails, so does ListenAndServe.
+func (a *App) AddWorker(worker Worker) {
+	a.workers = append(a.workers, worker)
 }
 
 // ServeHTTP implements http.Handler.
@@ -79,7 +92,7 @@ func RequestFrom(ctx context.Context) *http.Request {
 }
 
 // ListenAndServe serves on 127.0.0.1 at APP_PORT, or else at a free port, which the runtime finds.
-// After SIGTERM or SIGINT, it lets the requests in progress end and returns nil.
+// After SIGTERM or SIGINT, it lets its workers and the requests in progress end, and returns nil.
 func (a *App) ListenAndServe() error {
 	interrupted, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -88,17 +101,29 @@ func (a *App) ListenAndServe() error {
 		Handler:           a,
 		ReadHeaderTimeout: readHeaderTimeout,
 	}
-	failed := make(chan error, 1)
+	failed := make(chan error, 1+len(a.workers))
 	go func() { failed <- server.ListenAndServe() }()
-	select {
-	case err := <-failed:
-		return err
-	case <-interrupted.Done():
-		stop() // A second signal ends the process at once.
+	var working sync.WaitGroup
+	for _, worker := range a.workers {
+		working.Add(1)
+		go func() {
+			defer working.Done()
+			if err := worker.Serve(interrupted); err != nil {
+				failed <- err
+			}
+		}()
 	}
+	var failure error
+	select {
+	case failure = <-failed:
+	case <-interrupted.Done():
+	}
+	stop() // A second signal ends the process at once.
+	// The workers end first, since their steps may call the handlers.
+	working.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	return server.Shutdown(ctx)
+	return cmp.Or(failure, server.Shutdown(ctx))
 }
 
 // appID returns APP_ID. An app that the runtime has not started lacks that variable, and asks.

@@ -5,7 +5,7 @@
 // all digits. An operation that returns a value of your type is a function, such as [Get], because
 // methods cannot have type parameters.
 //
-// For workflows in code, use the Dapr SDK beside this package.
+// Workflows in code are in the package workflow.
 package outrigger
 
 import (

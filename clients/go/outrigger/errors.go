@@ -24,6 +24,8 @@ var (
 	ErrCallFailed = errors.New("call failed")
 	// ErrRejected is a business refusal, as made by [Reject].
 	ErrRejected = errors.New("rejected")
+	// ErrWorkflowEnded means that an instance has ended, and has not handled the signal or the update.
+	ErrWorkflowEnded = errors.New("workflow ended")
 )
 
 const (
@@ -33,6 +35,8 @@ const (
 	codeStateFenced      = "ERR_STATE_FENCED"
 	codeStreamVersion    = "ERR_STREAM_VERSION"
 	codeStreamDuplicate  = "ERR_STREAM_DUPLICATE_ID"
+	codeWorkflowEnded    = "ERR_WORKFLOW_ENDED"
+	codeWorkflowRejected = "ERR_WORKFLOW_REQUEST_REJECTED"
 )
 
 // Error is the type of this package's errors, for errors.As. After an error without a status or with
@@ -135,6 +139,10 @@ func errorOf(response response) *Error {
 	switch err.Code {
 	case codeStateFenced:
 		err.kind = ErrLockLost
+	case codeWorkflowRejected:
+		err.kind = ErrRejected
+	case codeWorkflowEnded:
+		err.kind = ErrWorkflowEnded
 	case codeStateSave, codeStateDelete, codeStateTransaction, codeStreamVersion:
 		if err.Status == http.StatusConflict {
 			err.kind = ErrConflict

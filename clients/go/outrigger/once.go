@@ -60,12 +60,7 @@ func (s *State) once(ctx context.Context, id string, run func(*Tx) (any, error))
 		if err != nil {
 			return nil, err
 		}
-		operations = append(operations, wire.Operation{Operation: operationUpsert, Request: &wire.SaveStateItem{
-			Key:      stored.Key,
-			Value:    outcome,
-			Metadata: map[string]string{metadataSkipOutbox: "true"},
-			Options:  &wire.WriteOptions{Concurrency: ifAbsent},
-		}})
+		operations = append(operations, saveReceipt(id, outcome))
 		if duplicate, err = s.commit(ctx, id, operations); err != nil {
 			if err = retries.afterFailure(ctx, err); err != nil {
 				return nil, err
@@ -74,6 +69,15 @@ func (s *State) once(ctx context.Context, id string, run func(*Tx) (any, error))
 			return outcomeOf(outcome)
 		}
 	}
+}
+
+func saveReceipt(id string, outcome json.RawMessage) wire.Operation {
+	return wire.Operation{Operation: operationUpsert, Request: &wire.SaveStateItem{
+		Key:      receiptPrefix + id,
+		Value:    outcome,
+		Metadata: map[string]string{metadataSkipOutbox: "true"},
+		Options:  &wire.WriteOptions{Concurrency: ifAbsent},
+	}}
 }
 
 // attempt runs the function, and returns its effects and its encoded receipt.

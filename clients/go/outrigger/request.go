@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"outrigger.dev/outrigger.git/clients/go/internal/bridge"
 	"outrigger.dev/outrigger.git/clients/go/internal/wire"
 )
 
@@ -23,11 +24,12 @@ const (
 	headerInboxID        = "Outrigger-Inbox-Id"
 	headerRequestTimeout = "Request-Timeout"
 	headerSagaID         = "Outrigger-Saga-Id"
+	headerTraceparent    = "Traceparent"
 
 	contentTypeJSON = "application/json"
 )
 
-var traceHeaders = []string{"Traceparent", "Tracestate", "Baggage"}
+var traceHeaders = []string{headerTraceparent, "Tracestate", "Baggage"}
 
 type request struct {
 	route    wire.Route
@@ -48,6 +50,7 @@ type response struct {
 
 // send makes a request. Any status but 2xx is an error.
 func (c *Client) send(ctx context.Context, r request) (response, error) {
+	bridge.BeforeRequest()
 	outgoing, err := c.prepare(ctx, r)
 	if err != nil {
 		return response{}, err
@@ -99,6 +102,9 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 		for _, name := range traceHeaders {
 			outgoing.Header[name] = served.Header[name]
 		}
+	}
+	if trace, ok := ctx.Value(bridge.TraceKey{}).(string); ok {
+		outgoing.Header.Set(headerTraceparent, trace)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		// Calls read the first header, and the runtime's own routes read the second.

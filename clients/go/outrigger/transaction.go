@@ -151,10 +151,14 @@ func (tx *Tx) end() ([]wire.Operation, error) {
 
 // commit applies operations, unless the store's inbox has the id already.
 func (s *State) commit(ctx context.Context, id string, operations []wire.Operation) (duplicate bool, err error) {
+	return s.commitWith(ctx, id, operations, map[string]string{})
+}
+
+// commitWith is commit with further metadata.
+func (s *State) commitWith(ctx context.Context, id string, operations []wire.Operation, metadata map[string]string) (duplicate bool, err error) {
 	if id == "" && len(operations) == 0 {
 		return false, nil
 	}
-	metadata := map[string]string{}
 	if s.client.config.SkipOutbox {
 		metadata[metadataSkipOutbox] = "true"
 	}

@@ -1,4 +1,5 @@
-// The app that the shared scenarios in clients/scenarios run against.
+// The app that the shared scenarios in clients/scenarios run against. With the argument "worker", it
+// runs their workflows instead.
 package main
 
 import (
@@ -7,6 +8,7 @@ import (
 	"errors"
 	"log"
 	"net/http"
+	"os"
 
 	"outrigger.dev/outrigger.git/clients/go/outrigger"
 )
@@ -19,6 +21,12 @@ var (
 type object = map[string]any
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "worker" {
+		if err := runWorker(); err != nil {
+			log.Fatal(err)
+		}
+		return
+	}
 	app := outrigger.NewApp(state)
 	outrigger.HandleOnce(app, "POST /charge", charge)
 	outrigger.HandleOnce(app, "POST /deposit", deposit)

@@ -24,6 +24,16 @@ func CancelSaga(id string) Route {
 	return Route{"POST", "/v1.0-alpha1/sagas/" + Escape(id) + "/cancel"}
 }
 
+// CancelWorkflow is POST /v1.0-alpha1/workflows/{component}/{id}/cancel.
+func CancelWorkflow(component, id string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(id) + "/cancel"}
+}
+
+// ConnectWorker is POST /v1.0-alpha1/workflow-workers.
+func ConnectWorker() Route {
+	return Route{"POST", "/v1.0-alpha1/workflow-workers"}
+}
+
 // DeleteState is DELETE /v1.0/state/{store}/{key}.
 func DeleteState(store, key string) Route {
 	return Route{"DELETE", "/v1.0/state/" + Escape(store) + "/" + Escape(key)}
@@ -64,6 +74,16 @@ func GetWorkflow(component, id string) Route {
 	return Route{"GET", "/v1.0/workflows/" + Escape(component) + "/" + Escape(id)}
 }
 
+// GetWorkflowResult is GET /v1.0-alpha1/workflows/{component}/{id}/result.
+func GetWorkflowResult(component, id string) Route {
+	return Route{"GET", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(id) + "/result"}
+}
+
+// HeartbeatStep is POST /v1.0-alpha1/workflow-workers/heartbeat.
+func HeartbeatStep() Route {
+	return Route{"POST", "/v1.0-alpha1/workflow-workers/heartbeat"}
+}
+
 // InvokeActor is POST /v1.0/actors/{actorType}/{id}/method/{method}.
 func InvokeActor(actorType, id, method string) Route {
 	return Route{"POST", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/method/" + Escape(method)}
@@ -79,6 +99,11 @@ func ListState(store string) Route {
 	return Route{"GET", "/v1.0-alpha1/state/" + Escape(store)}
 }
 
+// PostWorkerResults is POST /v1.0-alpha1/workflow-workers/{worker}/results.
+func PostWorkerResults(worker string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflow-workers/" + Escape(worker) + "/results"}
+}
+
 // PublishEvent is POST /v1.0/publish/{pubsub}/{topic}.
 func PublishEvent(pubsub, topic string) Route {
 	return Route{"POST", "/v1.0/publish/" + Escape(pubsub) + "/" + Escape(topic)}
@@ -87,6 +112,11 @@ func PublishEvent(pubsub, topic string) Route {
 // QueryStateAlpha1 is POST /v1.0-alpha1/state/{store}/query.
 func QueryStateAlpha1(store string) Route {
 	return Route{"POST", "/v1.0-alpha1/state/" + Escape(store) + "/query"}
+}
+
+// QueryWorkflow is POST /v1.0-alpha1/workflows/{component}/{id}/queries/{name}.
+func QueryWorkflow(component, id, name string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(id) + "/queries/" + Escape(name)}
 }
 
 // RaiseEventWorkflow is POST /v1.0/workflows/{component}/{id}/raiseEvent/{event}.
@@ -119,9 +149,29 @@ func SaveState(store string) Route {
 	return Route{"POST", "/v1.0/state/" + Escape(store)}
 }
 
+// SignalWithStartWorkflow is POST /v1.0-alpha1/workflows/{component}/{name}/signalWithStart.
+func SignalWithStartWorkflow(component, name string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(name) + "/signalWithStart"}
+}
+
+// SignalWorkflow is POST /v1.0-alpha1/workflows/{component}/{id}/signals/{name}.
+func SignalWorkflow(component, id, name string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(id) + "/signals/" + Escape(name)}
+}
+
 // StartSaga is POST /v1.0-alpha1/sagas/{name}/start.
 func StartSaga(name string) Route {
 	return Route{"POST", "/v1.0-alpha1/sagas/" + Escape(name) + "/start"}
+}
+
+// StartWorkflow is POST /v1.0/workflows/{component}/{name}/start.
+func StartWorkflow(component, name string) Route {
+	return Route{"POST", "/v1.0/workflows/" + Escape(component) + "/" + Escape(name) + "/start"}
+}
+
+// TerminateWorkflow is POST /v1.0/workflows/{component}/{id}/terminate.
+func TerminateWorkflow(component, id string) Route {
+	return Route{"POST", "/v1.0/workflows/" + Escape(component) + "/" + Escape(id) + "/terminate"}
 }
 
 // TryLockAlpha1 is POST /v1.0-alpha1/lock/{store}.
@@ -142,6 +192,11 @@ func UnregisterActorReminder(actorType, id, name string) Route {
 // UnregisterActorTimer is DELETE /v1.0/actors/{actorType}/{id}/timers/{name}.
 func UnregisterActorTimer(actorType, id, name string) Route {
 	return Route{"DELETE", "/v1.0/actors/" + Escape(actorType) + "/" + Escape(id) + "/timers/" + Escape(name)}
+}
+
+// UpdateWorkflow is POST /v1.0-alpha1/workflows/{component}/{id}/updates/{name}.
+func UpdateWorkflow(component, id, name string) Route {
+	return Route{"POST", "/v1.0-alpha1/workflows/" + Escape(component) + "/" + Escape(id) + "/updates/" + Escape(name)}
 }
 
 type ActorChange struct {
@@ -191,6 +246,24 @@ type BulkStateItem struct {
 	Metadata map[string]string `json:"metadata,omitempty"`
 }
 
+type CodeError struct {
+	// What has gone wrong.
+	Message string `json:"message"`
+	// From the runtime: another attempt of the step cannot help.
+	Permanent bool `json:"permanent,omitempty"`
+	// Its stack trace.
+	Stack string `json:"stack,omitempty"`
+	// Its class. `Rejected` is a refusal for a business reason.
+	Type string `json:"type"`
+}
+
+type ConnectWorkerBody struct {
+	// How many steps it runs at once.
+	MaxSteps *uint32 `json:"maxSteps,omitempty"`
+	// By the name of a step.
+	Timeouts map[string]StepTimeouts `json:"timeouts,omitempty"`
+}
+
 type ConstantRetries struct {
 	// The pause between attempts, such as `5s`.
 	Interval json.RawMessage `json:"interval,omitempty"`
@@ -222,6 +295,15 @@ type FailurePolicy struct {
 	Constant *ConstantRetries `json:"constant,omitempty"`
 	// A failed call is not repeated.
 	Drop map[string]json.RawMessage `json:"drop,omitempty"`
+}
+
+type HeartbeatStepBody struct {
+	// The idempotency key of the step.
+	Key string `json:"key"`
+	// How far it has come, as a string of JSON.
+	Progress string `json:"progress,omitempty"`
+	// That of the attempt's item.
+	Token string `json:"token"`
 }
 
 type LockResponse struct {
@@ -258,6 +340,15 @@ type ParentWorkflow struct {
 	AppID string `json:"appID"`
 	// The id of the instance.
 	InstanceID string `json:"instanceID"`
+}
+
+type PostWorkerResultsBody struct {
+	// The worker wants no more work.
+	Drain bool `json:"drain,omitempty"`
+	// Of steps.
+	Steps []StepResult `json:"steps,omitempty"`
+	// Of turns, queries and checks.
+	Turns []TurnResult `json:"turns,omitempty"`
 }
 
 type RegisterActorReminderBody struct {
@@ -333,6 +424,27 @@ type SaveStateItem struct {
 	Value json.RawMessage `json:"value,omitempty"`
 }
 
+type SignalWithStartWorkflowBody struct {
+	// The data of the event.
+	Data json.RawMessage `json:"data,omitempty"`
+	// The name of the event, which is required.
+	Event string `json:"event,omitempty"`
+	// The input of the instance. A running instance keeps its own.
+	Input json.RawMessage `json:"input,omitempty"`
+}
+
+type SignalledWorkflow struct {
+	// The id of the instance.
+	InstanceID string `json:"instanceID"`
+	// Present if the instance has failed. The event is kept, and takes effect only after a retry.
+	WaitsForRetry bool `json:"waitsForRetry,omitempty"`
+}
+
+type StartedWorkflow struct {
+	// The id of the instance.
+	InstanceID string `json:"instanceID"`
+}
+
 type StatePage struct {
 	// The entries.
 	Items []BulkStateItem `json:"items"`
@@ -345,6 +457,46 @@ type StateQueryResults struct {
 	Results []BulkStateItem `json:"results"`
 	// The `page.token` of the next page, which may be empty.
 	Token string `json:"token,omitempty"`
+}
+
+type StepItem struct {
+	// Its input.
+	Input string `json:"input,omitempty"`
+	// The id of the instance.
+	Instance string `json:"instance"`
+	// The idempotency key, which is the same for all attempts.
+	Key string `json:"key"`
+	// The name of the step.
+	Name string `json:"name"`
+	// The number of the command, which is new for each attempt, and stays if the attempt was interrupted.
+	Number int32 `json:"number"`
+	// Identifies the result.
+	Token string `json:"token"`
+	// The trace that its requests continue.
+	Traceparent string `json:"traceparent,omitempty"`
+}
+
+type StepPulse struct {
+	// Whether it should stop: it has timed out, or its workflow no longer waits for it.
+	Cancelled bool `json:"cancelled"`
+	// The last progress of any attempt of the step.
+	Progress string `json:"progress,omitempty"`
+}
+
+type StepResult struct {
+	// Why it has failed. The type `NotRegistered` sends the step to another worker.
+	Error *CodeError `json:"error,omitempty"`
+	// That of the item.
+	Token string `json:"token"`
+	// What the step has returned.
+	Value string `json:"value,omitempty"`
+}
+
+type StepTimeouts struct {
+	// Between two heartbeats.
+	HeartbeatMs *uint64 `json:"heartbeatMs,omitempty"`
+	// For the whole attempt. `activityTimeouts` in the app's configuration overrides it.
+	TotalMs *uint64 `json:"totalMs,omitempty"`
 }
 
 type StreamPage struct {
@@ -403,6 +555,82 @@ type TryLockAlpha1Body struct {
 	WaitInSeconds float64 `json:"waitInSeconds,omitempty"`
 }
 
+type TurnCommand struct {
+	// In a stored turn: the input need not be what the code gives, since the instance is a rerun of another.
+	AnyInput bool `json:"anyInput,omitempty"`
+	// The app that has the step or the instance, if that is another.
+	App string `json:"app,omitempty"`
+	// When a timer fires, in milliseconds since 1970; absent for never.
+	At *uint64 `json:"at,omitempty"`
+	// For a reply: why the update was refused.
+	Error *CodeError `json:"error,omitempty"`
+	// The idempotency key of a step, which a worker gives only for a further attempt; the id of a child or of a recipient.
+	ID string `json:"id,omitempty"`
+	// The input, the data, or the value of a reply.
+	Input string `json:"input,omitempty"`
+	// What its kind says.
+	Name string `json:"name"`
+	// Higher than that of all earlier commands of the run.
+	Number int32 `json:"number"`
+	// What it asks for.
+	Type string `json:"type"`
+}
+
+type TurnEvent struct {
+	// For `failed`.
+	Error *CodeError `json:"error,omitempty"`
+	// The id of an update, or the idempotency key of a step that has failed.
+	ID string `json:"id,omitempty"`
+	// The name of the workflow, the signal or the update.
+	Name string `json:"name,omitempty"`
+	// For `done` and `failed`: the number of the command.
+	Number *int32 `json:"number,omitempty"`
+	// What has happened.
+	Type string `json:"type"`
+	// The input, the data or the result.
+	Value string `json:"value,omitempty"`
+}
+
+type TurnItem struct {
+	// The token of the turn after which the worker has cached the instance. `history` then has only what came later.
+	After string `json:"after,omitempty"`
+	// The stored turns to replay.
+	History []WorkflowTurn `json:"history"`
+	// The id of the instance.
+	Instance string `json:"instance"`
+	// The turn to run.
+	Next *WorkflowTurn `json:"next,omitempty"`
+	// The query to answer.
+	Query *WorkflowQuery `json:"query,omitempty"`
+	// The id of its run.
+	Run string `json:"run"`
+	// Identifies the result.
+	Token string `json:"token"`
+}
+
+type TurnResult struct {
+	// For `continued`: the signals, updates and cancellation that the next run gets.
+	Carried []TurnEvent `json:"carried,omitempty"`
+	// What it asks for.
+	Commands []TurnCommand `json:"commands,omitempty"`
+	// For `rejected`, `raised` and `diverged`.
+	Error *CodeError `json:"error,omitempty"`
+	// For `diverged`: the number of the stored command that the code does not ask for.
+	Number *int32 `json:"number,omitempty"`
+	// Where the code stands.
+	Outcome string `json:"outcome"`
+	// The patches that it has applied in this turn.
+	Patches []string `json:"patches,omitempty"`
+	// Its new custom status.
+	Status string `json:"status,omitempty"`
+	// That of the item.
+	Token string `json:"token"`
+	// Its output, the input of its next run, or the answer to a query.
+	Value string `json:"value,omitempty"`
+	// The numbers of earlier commands that it no longer waits for. A timer is deleted, a child is cancelled, and a step is told at its next heartbeat.
+	Withdrawn []int32 `json:"withdrawn,omitempty"`
+}
+
 type UnlockAlpha1Body struct {
 	// The barrier.
 	BarrierID string `json:"barrierId,omitempty"`
@@ -437,6 +665,24 @@ type UnlockResponse struct {
 	Status uint8 `json:"status"`
 }
 
+type WorkerHello struct {
+	// The largest value, in bytes of JSON.
+	MaxBytes uint `json:"maxBytes"`
+	// The id of this connection.
+	Worker string `json:"worker"`
+}
+
+type WorkerItem struct {
+	// The worker has asked to drain, and no more work follows.
+	Drained bool `json:"drained,omitempty"`
+	// The first line.
+	Hello *WorkerHello `json:"hello,omitempty"`
+	// A step to run.
+	Step *StepItem `json:"step,omitempty"`
+	// Work on an instance.
+	Turn *TurnItem `json:"turn,omitempty"`
+}
+
 type WorkflowFailure struct {
 	// The id of the cause, which the errors of one bug share.
 	Cause string `json:"cause"`
@@ -446,6 +692,24 @@ type WorkflowFailure struct {
 	Step string `json:"step,omitempty"`
 	// The type of the error. If the workflow has passed on the error of a step, it is the type of that error.
 	Type string `json:"type"`
+}
+
+type WorkflowQuery struct {
+	// Its argument.
+	Input string `json:"input,omitempty"`
+	// The name of its handler.
+	Name string `json:"name"`
+}
+
+type WorkflowResult struct {
+	// The message of its error.
+	Error string `json:"error,omitempty"`
+	// Its output, as a string of JSON.
+	Output string `json:"output,omitempty"`
+	// Whether that error is a refusal for a business reason.
+	Rejected bool `json:"rejected"`
+	// `COMPLETED`, `FAILED` or `TERMINATED`.
+	RuntimeStatus string `json:"runtimeStatus"`
 }
 
 type WorkflowStatus struct {
@@ -473,6 +737,17 @@ type WorkflowStatus struct {
 	WaitsFor []WorkflowWait `json:"waitsFor,omitempty"`
 	// The name of its workflow.
 	WorkflowName string `json:"workflowName"`
+}
+
+type WorkflowTurn struct {
+	// Empty for a turn that is not stored yet.
+	Commands []TurnCommand `json:"commands"`
+	// In their order.
+	Events []TurnEvent `json:"events"`
+	// The patches that the instance has applied so far.
+	Patches []string `json:"patches,omitempty"`
+	// Milliseconds since 1970.
+	Time uint64 `json:"time"`
 }
 
 type WorkflowWait struct {
