@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"outrigger.dev/outrigger.git/clients/go/outrigger"
+	"outrigger.dev/outrigger.git/clients/go/workflow"
 )
 
 // Payment is the body of a deposit, a charge and the event "charged".
@@ -28,6 +29,7 @@ func main() {
 	outrigger.HandleOnce(app, "POST /charge", charge)
 	outrigger.Handle(app, "GET /accounts/{customer}", showAccount)
 	outrigger.Subscribe(app, "charged", countRevenue)
+	app.AddWorker(workflow.NewWorker(client, workflow.WorkerOptions{}))
 	if err := app.ListenAndServe(); err != nil {
 		log.Fatal(err)
 	}

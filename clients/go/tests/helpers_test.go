@@ -90,3 +90,9 @@ func mentions(t *testing.T, got any, want string) {
 		t.Errorf("got %v; want it to mention %q", got, want)
 	}
 }
+
+func get(url string) string {
+	response := must(http.Get(url))
+	defer response.Body.Close()
+	return string(must(io.ReadAll(response.Body)))
+}
