@@ -3,11 +3,14 @@
 package tests
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -211,17 +214,20 @@ func TestAnInstanceThatLeavesItsWorkerLeaksNothingAndStartsNothing(t *testing.T)
 }
 
 func TestAReplayFindsChangedCode(t *testing.T) {
-	const export = `{"turns": {"instance": "order-1", "run": "r", "history": [` +
-		`{"time": 1, "events": [{"type": "start", "name": "order"}], "commands": [{"type": "step", "number": 1, "name": "echo", "input": "5"}]},` +
-		`{"time": 2, "events": [{"type": "done", "number": 1, "value": "5"}], "commands": []}]}}`
 	order := func(cents int) workflow.Definition {
 		return define("order", func(wf *workflow.Context) { echo.Run(wf, cents) })
 	}
+	rt := start(t)
+	work(t, rt, 0, order(5))
+	must(must(workflow.Remote[none, none]("", "order").Start(ctx, rt.Client, none{})).Result(ctx))
+	command := exec.Command(cmp.Or(os.Getenv("OUTRIGGER_BIN"), "outrigger"), "workflow", "export")
+	command.Env = append(os.Environ(), "DAPR_HTTP_PORT="+must(url.Parse(rt.URL)).Port())
+	export := must(command.Output())
 	file := filepath.Join(t.TempDir(), "export.jsonl")
-	is(t, os.WriteFile(file, []byte(export), 0o600), nil)
+	is(t, os.WriteFile(file, export, 0o600), nil)
 	equal(t, outriggertest.Replay(t, file, order(5)), 1)
 
-	_, err := workflow.Replay([]byte(export), order(6))
+	_, err := workflow.Replay(export, order(6))
 	mentions(t, err, "asks for the step echo with 6, but number 1 in the history is the step echo with 5")
 	equal(t, aLine.MatchString(fmt.Sprint(err)), true)
 	_, err = workflow.Replay(nil, order(5))
