@@ -25,7 +25,7 @@ def waiting(site, id):
     return instance
 
 
-def test_an_instance_goes_on_with_and_without_the_cache(site):
+def test_an_instance_runs_with_and_without_the_cache(site):
     site.start_worker(CACHE_SIZE="2")
     instances = [site.instance(f"sum-{number}").start("sequence", 12) for number in range(8)]
     assert [instance.result() for instance in instances] == [66] * 8
@@ -112,7 +112,7 @@ def test_another_app_without_a_worker_talks_to_an_instance(site):
     assert send(web.port, "POST", f"{API}/cart/updates/deposit?appID=shop", 3).ok() == 3
 
 
-def test_an_operator_reruns_an_instance_and_goes_on_from_a_step(site):
+def test_an_operator_reruns_an_instance_and_retries_from_a_step(site):
     site.start_worker()
     assert site.instance("sum").start("sequence", 3).result() == 3
     assert (
