@@ -14,6 +14,7 @@ import { type OnPending, Store } from "./store.js";
 import { Stream } from "./stream.js";
 import { type Scope, transact, type Work } from "./transaction.js";
 import { type ConnectionOptions, describe, Transport } from "./transport.js";
+import { Workflows } from "./workflows/handle.js";
 
 /** Which components a client uses, and how. */
 export interface Components {
@@ -48,6 +49,7 @@ export class Client {
   readonly state: State;
   readonly counters: Counters;
   readonly sagas: Sagas;
+  readonly workflows: Workflows;
   /** @internal */
   readonly scope: Scope & { lockStore: string };
   readonly #options: ClientOptions;
@@ -66,6 +68,7 @@ export class Client {
     this.state = new State(store);
     this.counters = new Counters(store);
     this.sagas = new Sagas(transport);
+    this.workflows = new Workflows(transport);
   }
 
   /** A client for other components, on the same connections. */

@@ -1,6 +1,7 @@
 // What passes from the request that is being served to the requests that it makes.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import type { Branch } from "./workflows/waits.js";
 
 export const TIMEOUT_HEADER = "outrigger-timeout-ms";
 export const SAGA_HEADER = "outrigger-saga-id";
@@ -11,6 +12,8 @@ export interface Context {
   /** On the clock of `performance.now()`. */
   deadline?: number;
   sagaId?: string;
+  /** Set while the code of a workflow runs. It shares this storage, as each one slows all promises. */
+  branch?: Branch;
 }
 
 export const served = new AsyncLocalStorage<Context>();

@@ -1,6 +1,6 @@
 const DEFAULT_REJECTION_STATUS = 422;
 /** The runtime does not store these either, since a retry with the same key may succeed. */
-const TEMPORARY_STATUSES = new Set([401, 403, 408, 425, 429, 431]);
+export const TEMPORARY_STATUSES = new Set([401, 403, 408, 425, 429, 431]);
 
 interface Details {
   code?: string;
@@ -81,6 +81,51 @@ export class Rejected extends OutriggerError {
   get isFinal(): boolean {
     return !TEMPORARY_STATUSES.has(this.status);
   }
+}
+
+/** A wait has reached its timeout. What was waited for may still happen. */
+export class TimedOut extends OutriggerError {
+  override name = "TimedOut";
+}
+
+/**
+ * A step has used up its attempts, or a child workflow has failed. `type` names the error.
+ * A workflow that does not catch this pauses until it is retried or cancelled.
+ */
+export class StepFailed extends OutriggerError {
+  override name = "StepFailed";
+
+  constructor(
+    message: string,
+    readonly type: string,
+  ) {
+    super(message);
+  }
+}
+
+/** Thrown at the waits of a workflow that is cancelled, and at those that have lost a race. */
+export class Cancelled extends OutriggerError {
+  override name = "Cancelled";
+}
+
+/** Thrown by a heartbeat: nothing waits for this attempt any longer. */
+export class StepCancelled extends OutriggerError {
+  override name = "StepCancelled";
+}
+
+/** A value of a workflow cannot be written as JSON, is too large, or is refused by its `parse`. */
+export class InvalidValue extends OutriggerError {
+  override name = "InvalidValue";
+}
+
+/** The instance was cancelled or terminated, or has failed with an error. */
+export class WorkflowFailed extends OutriggerError {
+  override name = "WorkflowFailed";
+}
+
+/** The instance has ended, and has not handled the signal or the update. */
+export class WorkflowEnded extends OutriggerError {
+  override name = "WorkflowEnded";
 }
 
 /** Refuses an empty id, key or etag, which the runtime would take for none. */

@@ -11,6 +11,8 @@ import { OutriggerError, Rejected } from "./errors.js";
 import type { CloudEvent } from "./events.js";
 import { checkToken, parseBody, passContext, sendError, sendJson } from "./middleware.js";
 import type { Transaction } from "./transaction.js";
+import { declared } from "./workflows/definitions.js";
+import { STOP_SIGNALS, Worker, type WorkerOptions } from "./workflows/worker.js";
 
 export { type Projection, sendJson, type Subscriber };
 
@@ -31,6 +33,8 @@ export interface ServiceOptions {
   bodyLimit?: number | string;
   /** Gets each error that becomes a 500. By default it is written to standard error. */
   onError?: (error: unknown, request: Request) => void;
+  /** For the worker that `listen` starts if the app declares workflows or steps. `false` starts none. */
+  worker?: WorkerOptions | false;
 }
 
 export interface SubscribeOptions {
@@ -50,6 +54,7 @@ export type OnceHandler<T> = (body: T, tx: Transaction, request: Request) => unk
 export class Service {
   readonly client: Client;
   readonly #onError: NonNullable<ServiceOptions["onError"]>;
+  readonly #worker: WorkerOptions | false;
   readonly #actors: ActorRoutes;
   /** By route. */
   readonly #subscriptions = new Map<string, object>();
@@ -62,6 +67,7 @@ export class Service {
     options: ServiceOptions = {},
   ) {
     this.client = options.client ?? new Client();
+    this.#worker = options.worker ?? {};
     this.#onError = options.onError ?? logError;
     if (process.env.APP_API_TOKEN) app.use(checkToken(process.env.APP_API_TOKEN));
     app.use(passContext, parseBody(options.bodyLimit ?? DEFAULT_BODY_LIMIT));
@@ -138,11 +144,16 @@ export class Service {
     else next(error);
   };
 
-  /** Listens on 127.0.0.1 at `APP_PORT`, or without it at a free port, which the runtime finds. */
+  /**
+   * Listens on 127.0.0.1 at `APP_PORT`, or without it at a free port, which the runtime finds.
+   * The app's workflows and steps run until the server closes, or the process is told to stop.
+   */
   listen(): Server {
     const server = createServer(this.app.use(this.errors));
     // Only the runtime closes idle connections, so that no call meets one that is closing.
     server.keepAliveTimeout = 0;
+    if (this.#worker && (this.#worker.definitions ?? declared()).length > 0)
+      runBeside(server, new Worker({ client: this.client, ...this.#worker }));
     return server.listen(Number(process.env.APP_PORT ?? 0), "127.0.0.1");
   }
 
@@ -188,6 +199,19 @@ export class Service {
     sendError(response, 500, "the request failed, and may have had its effect");
     this.#onError(error, request);
   }
+}
+
+function runBeside(server: Server, worker: Worker): void {
+  server.once("close", () => void worker.stop());
+  let isHandledByApp = false;
+  // This comes first, since the app's own listener may remove itself.
+  const look = (signal: NodeJS.Signals) => (isHandledByApp = process.listenerCount(signal) > 1);
+  for (const signal of STOP_SIGNALS) process.prependOnceListener(signal, look);
+  void worker.run().then((signal) => {
+    for (const other of STOP_SIGNALS) process.off(other, look);
+    // The worker has only put off what the signal would have done.
+    if (signal && !isHandledByApp) process.kill(process.pid, signal);
+  });
 }
 
 function logError(error: unknown, request: Request): void {

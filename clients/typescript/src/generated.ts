@@ -22,6 +22,16 @@ export const cancelSaga = (id: string): Route => ({
   path: `/v1.0-alpha1/sagas/${segment(id)}/cancel`,
 });
 
+export const cancelWorkflow = (component: string, id: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(id)}/cancel`,
+});
+
+export const connectWorker = (): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflow-workers`,
+});
+
 export const deleteState = (store: string, key: string): Route => ({
   method: "DELETE",
   path: `/v1.0/state/${segment(store)}/${segment(key)}`,
@@ -62,6 +72,16 @@ export const getWorkflow = (component: string, id: string): Route => ({
   path: `/v1.0/workflows/${segment(component)}/${segment(id)}`,
 });
 
+export const getWorkflowResult = (component: string, id: string): Route => ({
+  method: "GET",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(id)}/result`,
+});
+
+export const heartbeatStep = (): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflow-workers/heartbeat`,
+});
+
 export const invokeActor = (type: string, id: string, method: string): Route => ({
   method: "POST",
   path: `/v1.0/actors/${segment(type)}/${segment(id)}/method/${segment(method)}`,
@@ -77,6 +97,11 @@ export const listState = (store: string): Route => ({
   path: `/v1.0-alpha1/state/${segment(store)}`,
 });
 
+export const postWorkerResults = (worker: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflow-workers/${segment(worker)}/results`,
+});
+
 export const publishEvent = (pubsub: string, topic: string): Route => ({
   method: "POST",
   path: `/v1.0/publish/${segment(pubsub)}/${segment(topic)}`,
@@ -85,6 +110,11 @@ export const publishEvent = (pubsub: string, topic: string): Route => ({
 export const queryStateAlpha1 = (store: string): Route => ({
   method: "POST",
   path: `/v1.0-alpha1/state/${segment(store)}/query`,
+});
+
+export const queryWorkflow = (component: string, id: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(id)}/queries/${segment(name)}`,
 });
 
 export const raiseEventWorkflow = (component: string, id: string, event: string): Route => ({
@@ -117,9 +147,29 @@ export const saveState = (store: string): Route => ({
   path: `/v1.0/state/${segment(store)}`,
 });
 
+export const signalWithStartWorkflow = (component: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(name)}/signalWithStart`,
+});
+
+export const signalWorkflow = (component: string, id: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(id)}/signals/${segment(name)}`,
+});
+
 export const startSaga = (name: string): Route => ({
   method: "POST",
   path: `/v1.0-alpha1/sagas/${segment(name)}/start`,
+});
+
+export const startWorkflow = (component: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0/workflows/${segment(component)}/${segment(name)}/start`,
+});
+
+export const terminateWorkflow = (component: string, id: string): Route => ({
+  method: "POST",
+  path: `/v1.0/workflows/${segment(component)}/${segment(id)}/terminate`,
 });
 
 export const tryLockAlpha1 = (store: string): Route => ({
@@ -140,6 +190,11 @@ export const unregisterActorReminder = (type: string, id: string, name: string):
 export const unregisterActorTimer = (type: string, id: string, name: string): Route => ({
   method: "DELETE",
   path: `/v1.0/actors/${segment(type)}/${segment(id)}/timers/${segment(name)}`,
+});
+
+export const updateWorkflow = (component: string, id: string, name: string): Route => ({
+  method: "POST",
+  path: `/v1.0-alpha1/workflows/${segment(component)}/${segment(id)}/updates/${segment(name)}`,
 });
 
 export type ActorCount = {
@@ -198,6 +253,21 @@ export type BulkStateItem = {
 
 export type BulkStateValue = unknown;
 
+export type CodeError = {
+  message: string;
+  permanent?: boolean;
+  stack?: string | null;
+  type: string;
+};
+
+export type ConnectWorkerBody = {
+  maxSteps?: number | null;
+  timeouts?: Record<string, {
+    heartbeatMs?: number | bigint | null;
+    totalMs?: number | bigint | null;
+  }>;
+};
+
 export type Counter = {
   value: number | bigint;
 };
@@ -227,6 +297,12 @@ export type ExecuteStateTransactionBody = {
       value?: unknown;
     };
   }>;
+};
+
+export type HeartbeatStepBody = {
+  key: string;
+  progress?: string | null;
+  token: string;
 };
 
 export type ListedComponent = {
@@ -259,6 +335,64 @@ export type NamedResource = {
 export type ParentWorkflow = {
   appID: string;
   instanceID: string;
+};
+
+export type PostWorkerResultsBody = {
+  drain?: boolean;
+  steps?: Array<{
+    error?: {
+      message: string;
+      permanent?: boolean;
+      stack?: string | null;
+      type: string;
+    } | null;
+    token: string;
+    value?: string | null;
+  }>;
+  turns?: Array<{
+    carried?: Array<{
+      error?: {
+        message: string;
+        permanent?: boolean;
+        stack?: string | null;
+        type: string;
+      } | null;
+      id?: string | null;
+      name?: string | null;
+      number?: number | null;
+      type: string;
+      value?: string | null;
+    }>;
+    commands?: Array<{
+      anyInput?: boolean;
+      app?: string | null;
+      at?: number | bigint | null;
+      error?: {
+        message: string;
+        permanent?: boolean;
+        stack?: string | null;
+        type: string;
+      } | null;
+      id?: string | null;
+      input?: string | null;
+      name?: string;
+      number: number;
+      type: string;
+    }>;
+    error?: {
+      message: string;
+      permanent?: boolean;
+      stack?: string | null;
+      type: string;
+    } | null;
+    number?: number | null;
+    outcome: string;
+    patches?: Array<string>;
+    status?: string | null;
+    token: string;
+    value?: string | null;
+    withdrawn?: Array<number>;
+  }>;
 };
 
 export type RegisterActorReminderBody = {
@@ -351,6 +485,21 @@ export type SaveStateItem = {
   value?: unknown;
 };
 
+export type SignalWithStartWorkflowBody = {
+  data?: unknown;
+  event?: string;
+  input?: unknown;
+};
+
+export type SignalledWorkflow = {
+  instanceID: string;
+  waitsForRetry?: boolean;
+};
+
+export type StartedWorkflow = {
+  instanceID: string;
+};
+
 export type StatePage = {
   items: Array<BulkStateItem>;
   next: string | null;
@@ -359,6 +508,21 @@ export type StatePage = {
 export type StateQueryResults = {
   results: Array<BulkStateItem>;
   token?: string;
+};
+
+export type StepItem = {
+  input?: string | null;
+  instance: string;
+  key: string;
+  name: string;
+  number: number;
+  token: string;
+  traceparent?: string | null;
+};
+
+export type StepPulse = {
+  cancelled: boolean;
+  progress?: string | null;
 };
 
 export type StreamPage = {
@@ -395,6 +559,41 @@ export type TryLockAlpha1Body = {
   waitInSeconds?: number | null;
 };
 
+export type TurnCommand = {
+  anyInput?: boolean;
+  app?: string | null;
+  at?: number | bigint | null;
+  error?: CodeError | null;
+  id?: string | null;
+  input?: string | null;
+  name: string;
+  number: number;
+  type: TurnCommandKind;
+};
+
+export type TurnCommandKind = string;
+
+export type TurnEvent = {
+  error?: CodeError | null;
+  id?: string | null;
+  name?: string | null;
+  number?: number | null;
+  type: TurnEventKind;
+  value?: string | null;
+};
+
+export type TurnEventKind = string;
+
+export type TurnItem = {
+  after?: string | null;
+  history: Array<WorkflowTurn>;
+  instance: string;
+  next?: WorkflowTurn | null;
+  query?: WorkflowQuery | null;
+  run: string;
+  token: string;
+};
+
 export type UnlockAlpha1Body = {
   barrierId?: string | null;
   expiryInSeconds?: number | null;
@@ -415,11 +614,35 @@ export type UnlockResponse = {
   status: number;
 };
 
+export type WorkerHello = {
+  maxBytes: number;
+  worker: string;
+};
+
+export type WorkerItem = {
+  drained?: boolean;
+  hello?: WorkerHello | null;
+  step?: StepItem | null;
+  turn?: TurnItem | null;
+};
+
 export type WorkflowFailure = {
   cause: string;
   message: string;
   step?: string | null;
   type: string;
+};
+
+export type WorkflowQuery = {
+  input?: string | null;
+  name: string;
+};
+
+export type WorkflowResult = {
+  error?: string | null;
+  output?: string | null;
+  rejected: boolean;
+  runtimeStatus: string;
 };
 
 export type WorkflowStatus = {
@@ -435,6 +658,13 @@ export type WorkflowStatus = {
   traceID?: string | null;
   waitsFor?: Array<WorkflowWait> | null;
   workflowName: string;
+};
+
+export type WorkflowTurn = {
+  commands: Array<TurnCommand>;
+  events: Array<TurnEvent>;
+  patches?: Array<string>;
+  time: number | bigint;
 };
 
 export type WorkflowWait = {

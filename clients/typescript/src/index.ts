@@ -4,12 +4,19 @@ export { type CallOptions, Client, type ClientOptions, type Components } from ".
 export type { Counters } from "./counters.js";
 export {
   CallFailed,
+  Cancelled,
   Conflict,
+  InvalidValue,
   LockLost,
   LockTimeout,
   OutriggerError,
   Rejected,
   SagaFailed,
+  StepCancelled,
+  StepFailed,
+  TimedOut,
+  WorkflowEnded,
+  WorkflowFailed,
 } from "./errors.js";
 export type { CloudEvent, PublishOptions } from "./events.js";
 export { parseJson, stringifyJson } from "./json.js";
@@ -19,3 +26,30 @@ export type { Entry, Lifetime, PutOptions, Query, State } from "./state.js";
 export type { OnPending } from "./store.js";
 export type { Appended, Fold, NewEvent, Stream, StreamEvent } from "./stream.js";
 export type { Transaction, Work } from "./transaction.js";
+export type { StepAttempt } from "./workflows/attempt.js";
+export type { Timeout, WorkflowContext } from "./workflows/context.js";
+export {
+  query,
+  remoteStep,
+  remoteWorkflow,
+  type Retry,
+  type Signal,
+  signal,
+  type Step,
+  step,
+  type StepOptions,
+  transactionalStep,
+  type Update,
+  update,
+  type Workflow,
+  workflow,
+  type WorkflowQuery,
+} from "./workflows/definitions.js";
+export type {
+  WorkflowHandle,
+  Workflows,
+  WorkflowStartOptions,
+  WorkflowStatus,
+} from "./workflows/handle.js";
+export type { Wait } from "./workflows/waits.js";
+export { Worker, type WorkerOptions } from "./workflows/worker.js";

@@ -2,6 +2,7 @@
 // integers pass through the built-in functions as strings, behind a marker that no input can guess.
 
 import { randomUUID } from "node:crypto";
+import { unguarded } from "./workflows/guard.js";
 
 /** 2^53 has 16 digits. */
 const MANY_DIGITS = /\d{16}/;
@@ -13,7 +14,7 @@ export function parseJson(text: string): unknown {
   // This also refuses invalid JSON, which the replacement below could make valid.
   const rounded: unknown = JSON.parse(text);
   if (!MANY_DIGITS.test(text)) return rounded;
-  const marker = randomUUID();
+  const marker = newMarker();
   const marked = text.replace(STRING_OR_NUMBER, (token) =>
     INTEGER.test(token) && !Number.isSafeInteger(Number(token)) ? `"${marker}${token}"` : token,
   );
@@ -34,7 +35,7 @@ export function stringifyJson(data: unknown): string {
     if (typeof value === "number" && !Number.isFinite(value)) {
       throw new TypeError(`${name || "the value"} is ${value}, which JSON cannot hold`);
     }
-    return typeof value === "bigint" ? `${(marker ??= randomUUID())}${value}` : value;
+    return typeof value === "bigint" ? `${(marker ??= newMarker())}${value}` : value;
   });
   return marker ? text.replace(new RegExp(`"${marker}(-?\\d+)"`, "g"), "$1") : text;
 }
@@ -46,4 +47,9 @@ export function jsonOrText(text: string): unknown {
   } catch {
     return text || undefined;
   }
+}
+
+/** It leaves no trace in a result, so the code of a workflow may get here. */
+function newMarker(): string {
+  return unguarded(() => randomUUID());
 }

@@ -53,7 +53,51 @@ async function commit(
   { receipt, operations }: Decision,
 ): Promise<Receipt> {
   if (!operations) return receipt;
-  // The runtime lets it expire with its inbox id.
+  if (await scope.store.commit([...operations, putReceipt(id, receipt)], id)) return receipt;
+  const first = await storedReceipt(scope, id);
+  if (!first)
+    throw new OutriggerError(
+      `${id} was handled before, but its outcome is unknown: it has no receipt`,
+    );
+  return first;
+}
+
+/**
+ * Commits the step of a workflow once. `work` returns the JSON of its result, as this does.
+ * Unlike `once`, it stores no refusal, so that an operator can retry the step.
+ */
+export async function onceAsStep(
+  scope: Scope,
+  stepKey: string,
+  token: () => string,
+  work: Work<string>,
+): Promise<string> {
+  const id = `step-${stepKey}`;
+  let failure: OutriggerError | undefined;
+  let first = await storedReceipt(scope, id);
+  if (!first) {
+    try {
+      const committed = await retryConflicts(
+        () => new Attempt(scope, id).run(work),
+        async ({ result, operations }) => {
+          const all = [...operations, putReceipt(id, { result: parseJson(result) })];
+          return (await scope.store.commit(all, id, token())) ? result : undefined;
+        },
+      );
+      if (committed !== undefined) return committed;
+    } catch (error) {
+      if (!(error instanceof OutriggerError)) throw error;
+      failure = error;
+    }
+    // Its commit may have happened after all, or that of an attempt which was thought lost.
+    first = await storedReceipt(scope, id);
+  }
+  if (!first) throw failure ?? new OutriggerError(`${id} was already done, but has no receipt`);
+  return stringifyJson(first.result);
+}
+
+/** The runtime lets a receipt expire with its inbox id. */
+function putReceipt(id: string, receipt: Receipt): Operation {
   const request = {
     key: RECEIPT_PREFIX + id,
     value: receipt,
@@ -61,14 +105,7 @@ async function commit(
     // A runtime before 0.4 cannot keep a receipt out of its outbox, and refuses this.
     options: IF_ABSENT,
   };
-  if (await scope.store.commit([...operations, { operation: "upsert", request }], id))
-    return receipt;
-  const first = await storedReceipt(scope, id);
-  if (!first)
-    throw new OutriggerError(
-      `${id} was handled before, but its outcome is unknown: it has no receipt`,
-    );
-  return first;
+  return { operation: "upsert", request };
 }
 
 async function storedReceipt({ store }: Scope, id: string): Promise<Receipt | undefined> {

@@ -21,8 +21,11 @@ export type Fields = Record<string, string | number | bigint | boolean | undefin
 
 /** The defined entries, as strings. */
 export function strings(fields: Fields): Record<string, string> {
-  const defined = Object.entries(fields).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(defined.map(([name, value]) => [name, String(value)]));
+  const defined: Record<string, string> = {};
+  for (const name of Object.keys(fields)) {
+    if (fields[name] !== undefined) defined[name] = String(fields[name]);
+  }
+  return defined;
 }
 
 /** Metadata as the parameters of a query. */

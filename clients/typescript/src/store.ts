@@ -57,12 +57,13 @@ export class Store {
   }
 
   /** Returns false if the inbox id was committed before, so that nothing has changed. */
-  async commit(operations: Operation[], inboxId?: string): Promise<boolean> {
+  async commit(operations: Operation[], inboxId?: string, workflowStep?: string): Promise<boolean> {
     const body: api.ExecuteStateTransactionBody = {
       operations,
       metadata: strings({
         ...this.metadata(),
         inboxId,
+        workflowStep,
         ...(this.options.skipOutbox ? SKIP_OUTBOX : {}),
       }),
     };

@@ -2,16 +2,18 @@
 
 import http from "node:http";
 import https from "node:https";
-import { text as readText } from "node:stream/consumers";
+import { urlToHttpOptions } from "node:url";
 import { served, timeLeftMs, TIMEOUT_HEADER } from "./context.js";
-import { Conflict, LockLost, OutriggerError } from "./errors.js";
+import { Conflict, LockLost, OutriggerError, Rejected, TimedOut, WorkflowEnded } from "./errors.js";
 import { jsonOrText, parseJson, stringifyJson } from "./json.js";
 import { type Fields, queryString, type Route, strings } from "./route.js";
 import { MAX_TIMER_MS, MS_PER_SECOND } from "./time.js";
+import { check, EFFECT } from "./workflows/guard.js";
 
 export const TOKEN_HEADER = "dapr-api-token";
 export const NO_CONTENT = 204;
 export const CONFLICT = 409;
+const UTF8 = new TextDecoder();
 const DEFAULT_PORT = "3500";
 const DEFAULT_TIMEOUT_SECONDS = 60;
 /** Idle connections are closed from this side, so that no request meets one that is closing. */
@@ -39,6 +41,8 @@ export interface RequestOptions {
   query?: Fields;
   headers?: Fields;
   body?: unknown;
+  /** A body that is JSON already. */
+  json?: string;
   timeoutSeconds?: number;
   signal?: AbortSignal;
 }
@@ -53,6 +57,8 @@ export interface Reply {
 export class Transport {
   readonly timeoutSeconds: number;
   readonly #url: URL;
+  readonly #address: http.RequestOptions;
+  readonly #prefix: string;
   readonly #token: string | undefined;
   readonly #agent: http.Agent;
 
@@ -61,6 +67,8 @@ export class Transport {
     const endpoint =
       options.endpoint ?? (DAPR_HTTP_ENDPOINT || `127.0.0.1:${DAPR_HTTP_PORT || DEFAULT_PORT}`);
     this.#url = new URL(endpoint.includes("://") ? endpoint : `http://${endpoint}`);
+    this.#address = urlToHttpOptions(this.#url);
+    this.#prefix = this.#url.pathname.replace(/\/$/, "");
     this.#token = (options.token ?? DAPR_API_TOKEN) || undefined;
     this.timeoutSeconds = options.timeoutSeconds ?? DEFAULT_TIMEOUT_SECONDS;
     // Unlike the global agents, this one never follows proxy variables.
@@ -77,47 +85,31 @@ export class Transport {
   async send(route: Route, options?: RequestOptions): Promise<Reply> {
     const reply = await this.exchange(route, options);
     if (reply.ok) return reply;
-    const { message, ...details } = describe(reply);
-    if (details.code === "ERR_STATE_FENCED") throw new LockLost(message, details);
-    const isConflict = reply.status === CONFLICT && CONFLICT_CODES.has(details.code ?? "");
-    throw isConflict ? new Conflict(message, details) : new OutriggerError(message, details);
+    throw errorOf(reply);
   }
 
   /** Sends a request once, and returns its response whatever the status. */
-  async exchange({ method, path }: Route, options: RequestOptions = {}): Promise<Reply> {
+  async exchange(route: Route, options: RequestOptions = {}): Promise<Reply> {
+    const { method, path } = route;
+    if (served.getStore()?.branch) check("the client", EFFECT);
+    const leftMs = timeLeftMs();
     const ownLimitMs = (options.timeoutSeconds ?? this.timeoutSeconds) * MS_PER_SECOND;
-    const limitMs = Math.floor(Math.min(ownLimitMs, timeLeftMs(), MAX_TIMER_MS));
+    const limitMs = Math.floor(Math.min(ownLimitMs, leftMs, MAX_TIMER_MS));
     if (limitMs <= 0)
       throw new OutriggerError(`${method} ${path} was not sent: the deadline has passed`);
     // The headers override the runtime's own timeouts, which a mere default must not do.
-    const hasDeadline = options.timeoutSeconds !== undefined || Number.isFinite(timeLeftMs());
-    const body = options.body === undefined ? undefined : stringifyJson(options.body);
-    const request = http.request(this.#url, {
-      method,
-      path: this.#url.pathname.replace(/\/$/, "") + path + queryString(options.query ?? {}),
-      agent: this.#agent,
-      signal: options.signal,
-      headers: strings({
-        ...served.getStore()?.trace,
-        [TOKEN_HEADER]: this.#token,
-        // A callee reads the first header, and the runtime's own routes read the second.
-        [TIMEOUT_HEADER]: hasDeadline ? limitMs : undefined,
-        "x-request-timeout": hasDeadline ? limitMs / MS_PER_SECOND : undefined,
-        "content-type": body && "application/json",
-        "content-length": body && Buffer.byteLength(body),
-        ...options.headers,
-      }),
-    });
+    const hasDeadline = options.timeoutSeconds !== undefined || Number.isFinite(leftMs);
+    const request = this.open(route, options, hasDeadline ? limitMs : undefined);
     const timer = setTimeout(
-      () => request.destroy(new Error(`timed out after ${limitMs} ms`)),
+      () => request.destroy(new TimedOut(`timed out after ${limitMs} ms`)),
       limitMs,
     );
     try {
-      const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
-        request.on("response", resolve).on("error", reject).end(body);
+      return await new Promise<Reply>((resolve, reject) => {
+        request.on("error", reject).on("response", (response) => {
+          readReply(response, resolve, reject);
+        });
       });
-      const { statusCode: status = 0, headers } = response;
-      return { status, ok: status >= 200 && status < 300, headers, text: await readText(response) };
     } catch (cause) {
       throw new OutriggerError(
         `${method} ${path} got no response from the runtime at ${this.#url.origin}: ${String(cause)}`,
@@ -128,9 +120,62 @@ export class Transport {
     }
   }
 
+  /** Sends a request, and leaves its response and its errors to the caller. */
+  open({ method, path }: Route, options: RequestOptions, limitMs?: number): http.ClientRequest {
+    const body =
+      options.json ?? (options.body === undefined ? undefined : stringifyJson(options.body));
+    const { protocol, hostname, port, auth } = this.#address;
+    const request = http.request({
+      protocol,
+      hostname,
+      port,
+      auth,
+      method,
+      path: this.#prefix + path + (options.query ? queryString(options.query) : ""),
+      agent: this.#agent,
+      signal: options.signal,
+      headers: strings({
+        ...served.getStore()?.trace,
+        [TOKEN_HEADER]: this.#token,
+        // A callee reads the first header, and the runtime's own routes read the second.
+        [TIMEOUT_HEADER]: limitMs,
+        "x-request-timeout": limitMs && limitMs / MS_PER_SECOND,
+        "content-type": body && "application/json",
+        "content-length": body && Buffer.byteLength(body),
+        ...options.headers,
+      }),
+    });
+    return request.end(body);
+  }
+
   close(): void {
     this.#agent.destroy();
   }
+}
+
+/** Reads a whole response. Events cost much less than the iterator of a stream. */
+export function readReply(
+  response: http.IncomingMessage,
+  resolve: (reply: Reply) => void,
+  reject: (error: unknown) => void,
+): void {
+  const { statusCode: status = 0, headers } = response;
+  const chunks: Buffer[] = [];
+  response.on("error", reject).on("data", (chunk: Buffer) => chunks.push(chunk));
+  response.on("end", () => {
+    const text = UTF8.decode(Buffer.concat(chunks));
+    resolve({ status, ok: status >= 200 && status < 300, headers, text });
+  });
+}
+
+/** The error that a failed response of the runtime stands for. */
+export function errorOf(reply: Reply): OutriggerError {
+  const { message, ...details } = describe(reply);
+  if (details.code === "ERR_STATE_FENCED") return new LockLost(message, details);
+  if (details.code === "ERR_WORKFLOW_ENDED") return new WorkflowEnded(message, details);
+  if (details.code === "ERR_WORKFLOW_REQUEST_REJECTED") return new Rejected(message);
+  const isConflict = reply.status === CONFLICT && CONFLICT_CODES.has(details.code ?? "");
+  return isConflict ? new Conflict(message, details) : new OutriggerError(message, details);
 }
 
 /** What the response to a failed request says. */

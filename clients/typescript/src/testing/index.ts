@@ -4,6 +4,7 @@ import { testRoute, TestRuntime } from "./runtime.js";
 import type { Ports, RuntimeOptions } from "./messages.js";
 
 export type * from "./messages.js";
+export { replay } from "./replay.js";
 export type { StartedRuntime, TestRuntime };
 
 /** A test runtime that this process has started. */

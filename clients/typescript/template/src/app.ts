@@ -1,6 +1,8 @@
 import express from "express";
 import { Service } from "outrigger-client/express";
 import { type Account, accountKey, charge, countRevenue, deposit } from "./accounts.js";
+// `listen` runs the workflows and steps that the imported modules declare.
+import "./subscriptions.js";
 
 const app = express();
 const service = new Service(app);

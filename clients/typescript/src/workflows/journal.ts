@@ -1,0 +1,150 @@
+// The commands of one run: those that its code has made, and which of them are stored.
+//
+// A command gets its number at the end of its turn. In a replay it takes that of the stored command
+// that it matches. So the order among the commands of one turn does not matter.
+
+import type { TurnCommand, TurnEvent } from "../generated.js";
+import { agrees, load } from "./payloads.js";
+import { UNKNOWN_PLACE } from "./places.js";
+
+export const WORK = ["step", "child"];
+export const MESSAGES = ["send", "reply"];
+const SHOWN_CHARACTERS = 200;
+const NOUNS: Record<string, (name: string) => string> = {
+  step: (name) => `the step ${name}`,
+  child: (name) => `the child workflow ${name}`,
+  sleep: () => "a timer",
+  wait: (name) => `the wait for the signal ${name}`,
+  backoff: () => "the pause before a retry",
+  send: (name) => `the signal ${name}`,
+  reply: () => "the answer to an update",
+};
+
+/** The code does not ask for the stored command `number`. */
+export class Diverged extends Error {
+  override name = "Diverged";
+
+  constructor(
+    message: string,
+    readonly number: number,
+  ) {
+    super(message);
+  }
+}
+
+export interface Command {
+  message: TurnCommand;
+  /** Known only in a replay that traces calls. */
+  place?: string;
+  onOutcome?: (event: TurnEvent) => void;
+  ignoresInput?: boolean;
+}
+
+function isLike({ message }: Command, stored: TurnCommand): boolean {
+  return stored.type === message.type && stored.name === message.name;
+}
+
+function isSame(command: Command, stored: TurnCommand): boolean {
+  const { type, id, input } = command.message;
+  // A further attempt is known by its key, since a rerun may have given it another input.
+  if (type === "step" && id) return stored.type === "step" && stored.id === id;
+  return isLike(command, stored) && stored.input === input;
+}
+
+function isClose(command: Command, stored: TurnCommand): boolean {
+  if (!isLike(command, stored)) return false;
+  if (command.ignoresInput || stored.anyInput) return true;
+  return agrees(load(stored.input), load(command.message.input));
+}
+
+function shown({ type, name = "", input }: TurnCommand): string {
+  const noun = NOUNS[type]?.(name) ?? type;
+  return !input || type === "reply" ? noun : `${noun} with ${input.slice(0, SHOWN_CHARACTERS)}`;
+}
+
+export class Journal {
+  readonly #unsent = new Set<Command>();
+  readonly #open = new Map<number, Command>();
+  readonly #withdrawn = new Set<number>();
+  #lastNumber = 0;
+
+  add(command: Command): Command {
+    this.#unsent.add(command);
+    return command;
+  }
+
+  /** The code no longer waits for `command`. A step or a child stays open until it ends. */
+  withdraw(command: Command, tell = true): void {
+    this.#unsent.delete(command);
+    const { number, type } = command.message;
+    if (this.#open.get(number) !== command) return;
+    if (!WORK.includes(type)) this.#open.delete(number);
+    if (tell) this.#withdrawn.add(number);
+  }
+
+  /** The command whose outcome has arrived, unless it was withdrawn. */
+  close(number: number): Command | undefined {
+    const command = this.#open.get(number);
+    this.#withdrawn.delete(number);
+    this.#open.delete(number);
+    return command;
+  }
+
+  /** The steps and children that have been stored, and have not ended. */
+  running(): Command[] {
+    return [...this.#open.values()].filter(({ message }) => WORK.includes(message.type));
+  }
+
+  /** Ends a new turn. Returns its commands of these `types`, and the withdrawn numbers. */
+  flush(types?: string[]): { commands: TurnCommand[]; withdrawn: number[] } {
+    const commands: TurnCommand[] = [];
+    for (const command of this.#unsent) {
+      if (types && !types.includes(command.message.type)) continue;
+      this.#markStored(command, this.#lastNumber + 1);
+      commands.push(command.message);
+    }
+    const withdrawn = [...this.#withdrawn];
+    this.#withdrawn.clear();
+    return { commands, withdrawn };
+  }
+
+  /** Ends a replayed turn. `state` says what the code does if it asks for nothing. */
+  match(storedCommands: TurnCommand[], state: () => string): void {
+    this.#withdrawn.clear();
+    const inexact: TurnCommand[] = [];
+    for (const stored of storedCommands) {
+      const same = this.#find(isSame, stored);
+      if (same) this.#markStored(same, stored.number);
+      else inexact.push(stored);
+    }
+    for (const stored of inexact) {
+      const close = this.#find(isClose, stored);
+      if (!close) throw new Diverged(this.#difference(stored, state), stored.number);
+      this.#markStored(close, stored.number);
+    }
+  }
+
+  #find(fits: typeof isLike, stored: TurnCommand): Command | undefined {
+    for (const command of this.#unsent) if (fits(command, stored)) return command;
+    return undefined;
+  }
+
+  #markStored(command: Command, number: number): void {
+    this.#unsent.delete(command);
+    command.message.number = number;
+    this.#lastNumber = Math.max(this.#lastNumber, number);
+    if (command.onOutcome) this.#open.set(number, command);
+  }
+
+  #difference(stored: TurnCommand, state: () => string): string {
+    const history = `but number ${stored.number} in the history is ${shown(stored)}`;
+    const alike = this.#find(isLike, stored);
+    const [asked = undefined] = alike ? [alike] : this.#unsent;
+    if (!asked) return `${state()}, ${history}`;
+    const hint =
+      alike && stored.type === "step"
+        ? ". If that is intended, declare the step with compareInput: false"
+        : "";
+    return `${asked.place ?? UNKNOWN_PLACE} asks for ${shown(asked.message)}, ${history}${hint}`;
+  }
+}
