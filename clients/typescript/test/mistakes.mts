@@ -49,6 +49,6 @@ const acts: Record<string, (ctx: WorkflowContext) => unknown> = {
 };
 const { DAPR_HTTP_PORT = "" } = process.env;
 
-workflow("act", async (ctx, name: string) => acts[name]?.(ctx));
+workflow("act", (ctx, name: string) => Promise.resolve(acts[name]?.(ctx)));
 
 service.listen();

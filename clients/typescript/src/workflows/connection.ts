@@ -133,7 +133,7 @@ export class Connection {
   #take(item: api.WorkerItem): void {
     if (item.hello) {
       this.#worker = item.hello.worker;
-      this.#maxBytes = Number(item.hello.maxBytes);
+      this.#maxBytes = item.hello.maxBytes;
       this.#failures = 0;
       this.#lastFailure = "";
     }

@@ -133,12 +133,16 @@ const WorkflowDate = new Proxy(RealDate, {
   get: (target, name): unknown => (name === "now" ? now : Reflect.get(target, name)),
 });
 
-const isOfGuard = (frame: string) => isOwn(frame) || frame.startsWith("node:async_hooks") || frame.startsWith("node:internal/async_local_storage");
+const isOfGuard = (frame: string) =>
+  isOwn(frame) ||
+  frame.startsWith("node:async_hooks") ||
+  frame.startsWith("node:internal/async_local_storage");
 
 const environmentGuard: ProxyHandler<NodeJS.ProcessEnv> = {
   get(target, name): unknown {
     // Node and packages look at their settings all the time.
-    const isReadByApp = (frames: string[]) => isOfApp(frames.find((one) => !isOfGuard(one)) ?? "node:");
+    const isReadByApp = (frames: string[]) =>
+      isOfApp(frames.find((one) => !isOfGuard(one)) ?? "node:");
     check(`process.env.${String(name)}`, ENVIRONMENT, isReadByApp);
     return Reflect.get(target, name);
   },

@@ -43,13 +43,6 @@ class CompensationFailed extends Error {
   override name = "CompensationFailed";
 }
 
-/** Called from a microtask, this waits until no other is left, and so until all code waits. */
-function idle(): Promise<void> {
-  return new Promise((resolve) => {
-    afterMicrotasks(resolve);
-  });
-}
-
 export class Instance {
   readonly journal = new Journal();
   name = "";
@@ -81,6 +74,7 @@ export class Instance {
   readonly #context = { branch: { instance: this } };
   readonly #queuedUpdates: api.TurnEvent[] = [];
   #phase: "between turns" | "turn" | "query" = "between turns";
+  #isAbandoned = false;
   #isCancelled = false;
   /** Whether the code has yet to see the cancellation. */
   #isCancelPending = false;
@@ -172,6 +166,11 @@ export class Instance {
     this.failure ??= { error };
   }
 
+  /** Its code has been ended by force, so the turn must never go on or have a result. */
+  abandon(): void {
+    this.#isAbandoned = true;
+  }
+
   /** Throws unless the code may change the instance now. */
   checkOpen(): void {
     if (this.#phase === "turn") return;
@@ -192,10 +191,19 @@ export class Instance {
     for (const event of turn.events) {
       this.onActivation?.();
       this.#take(event);
-      do await idle();
+      do await this.#idle();
       while (!this.failure && !this.#ending && this.#proceed());
     }
     this.#phase = "between turns";
+  }
+
+  /** Called from a microtask, this waits until no other is left, and so until all code waits. */
+  #idle(): Promise<void> {
+    return new Promise((resolve) => {
+      afterMicrotasks(() => {
+        if (!this.#isAbandoned) resolve();
+      });
+    });
   }
 
   #take(event: api.TurnEvent): void {

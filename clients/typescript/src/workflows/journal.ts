@@ -57,7 +57,7 @@ function isClose(command: Command, stored: TurnCommand): boolean {
   return agrees(load(stored.input), load(command.message.input));
 }
 
-function shown({ type, name = "", input }: TurnCommand): string {
+function shown({ type, name, input }: TurnCommand): string {
   const noun = NOUNS[type]?.(name) ?? type;
   return !input || type === "reply" ? noun : `${noun} with ${input.slice(0, SHOWN_CHARACTERS)}`;
 }
@@ -139,7 +139,7 @@ export class Journal {
   #difference(stored: TurnCommand, state: () => string): string {
     const history = `but number ${stored.number} in the history is ${shown(stored)}`;
     const alike = this.#find(isLike, stored);
-    const [asked = undefined] = alike ? [alike] : this.#unsent;
+    const [asked] = alike ? [alike] : this.#unsent;
     if (!asked) return `${state()}, ${history}`;
     const hint =
       alike && stored.type === "step"

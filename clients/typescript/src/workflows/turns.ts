@@ -21,6 +21,7 @@ export class Turns {
   readonly #jobs: Job[] = [];
   readonly #watchdog?: Watchdog;
   readonly #onActivation = () => this.#watchdog?.feed();
+  #current?: Instance;
   #working?: Promise<void>;
   #onIdle?: () => void;
 
@@ -30,9 +31,12 @@ export class Turns {
     private readonly respond: (result: TurnResult) => void,
   ) {
     if (workflows.size > 0)
-      this.#watchdog = new Watchdog((place) => {
-        this.#giveUp(place);
-      });
+      this.#watchdog = new Watchdog(
+        () => this.#current?.abandon(),
+        (place) => {
+          this.#giveUp(place);
+        },
+      );
   }
 
   submit(item: TurnItem, maxBytes: number): void {
@@ -67,6 +71,7 @@ export class Turns {
 
   /** The watchdog has ended `#work`. This pauses the instance, and lets the others go on. */
   #giveUp(place: string): void {
+    this.#watchdog?.rest();
     disarm();
     const job = this.#jobs.shift();
     this.#workSoon();
@@ -83,12 +88,14 @@ export class Turns {
     if (after) this.#cache.delete(after);
     if (!instance) return { token, outcome: "uncached" };
 
+    this.#current = instance;
     let result = await run(instance, item, maxBytes);
     if (result.outcome === "diverged") {
       // A second replay, of the whole history, finds the line.
       if (after) return { token, outcome: "uncached" };
       const traced = this.#create(item);
       traced.tracesCalls = true;
+      this.#current = traced;
       const again = await run(traced, { ...item, next: null, query: null }, maxBytes);
       if (again.outcome === "diverged") result = again;
       console.error(
