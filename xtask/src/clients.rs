@@ -45,7 +45,7 @@ impl Language {
             Self::TypeScript => {
                 "npm run --silent build && npm run --silent typecheck && npm run --silent lint && cd ../.. && \
                  lint=clients/typescript/lint && $lint/node_modules/.bin/eslint -c $lint/eslint.config.mjs \
-                 --max-warnings 0 tests/apps/javascript/workflow_deploy.js tests/apps/javascript/workflow_repair.js"
+                 --max-warnings 0 tests/apps/javascript/workflow_deploy.js tests/apps/javascript/workflow_repair.js benches/functions/steps.mjs"
             }
             Self::Go => {
                 "test -z \"$(gofmt -d . | tee /dev/stderr)\" && go vet ./... && go build -o bin/ ./scenario_app"

@@ -1,8 +1,8 @@
 """The fixture `runtime` starts the apps of dapr.yaml for each test, with an empty store."""
 
 import pytest
-
 from app import Payment, cancelled, subscription
+
 from outrigger import CallFailed
 from outrigger.testing import Runtime
 
