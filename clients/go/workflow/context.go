@@ -39,9 +39,20 @@ func (c *Context) Now() time.Time {
 func (c *Context) Random() *rand.Rand {
 	c.instance.enterToChange()
 	if c.random == nil {
-		c.random = rand.New(rand.NewChaCha8(sha256.Sum256([]byte(c.instance.run))))
+		c.random = rand.New(guardedSource{rand.NewChaCha8(sha256.Sum256([]byte(c.instance.run))), c.instance})
 	}
 	return c.random
+}
+
+// guardedSource checks each draw, since the code may keep its source where a query reaches it.
+type guardedSource struct {
+	source   rand.Source
+	instance *instance
+}
+
+func (s guardedSource) Uint64() uint64 {
+	s.instance.enterToChange()
+	return s.source.Uint64()
 }
 
 // UUID returns a new id.

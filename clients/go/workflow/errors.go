@@ -52,14 +52,16 @@ func (e *StepError) Error() string {
 
 // cancellation is the ErrCancelled of one coroutine. It notices whether the code has tested for it.
 type cancellation struct {
-	place    string
-	isTested atomic.Bool
+	place     string
+	scheduler *scheduler
+	isTested  atomic.Bool
 }
 
 func (c *cancellation) Error() string { return fmt.Sprintf("the wait at %s was cancelled", c.place) }
 
 func (c *cancellation) Is(target error) bool {
-	if target == ErrCancelled {
+	// A replay does not repeat the test of a query.
+	if target == ErrCancelled && !c.scheduler.isAnswering.Load() {
 		c.isTested.Store(true)
 	}
 	return target == ErrCancelled

@@ -41,14 +41,7 @@ func (in *instance) runMain(input string) {
 	}
 }
 
-func (in *instance) runUpdate(update wire.TurnEvent) {
-	reply := &command{message: wire.TurnCommand{Type: commandReply, Name: update.ID}, place: "the handler of " + update.Name, takesAnyInput: true}
-	call, err := prepare(in.updates, "update", update.Name, update.Value)
-	if err != nil {
-		reply.message.Error = describe(err)
-		in.journal.add(reply)
-		return
-	}
+func (in *instance) runUpdate(name string, call func() (any, error), reply *command) {
 	answer, err := call()
 	refusal, _, isRefusal := bridge.Refusal(err)
 	switch {
@@ -58,7 +51,7 @@ func (in *instance) runUpdate(update wire.TurnEvent) {
 		reply.message.Error = &wire.CodeError{Type: typeRejected, Message: "the workflow is being undone"}
 	default:
 		if err == nil {
-			reply.message.Input, err = dump(answer, "the answer to "+update.Name, in.maxBytes)
+			reply.message.Input, err = dump(answer, "the answer to "+name, in.maxBytes)
 		}
 		if err != nil {
 			in.fail(fmt.Errorf("%w (from %s)", err, reply.place))
@@ -83,6 +76,8 @@ func (in *instance) undo() {
 }
 
 func (in *instance) answer(query wire.WorkflowQuery, maxBytes int) (result wire.TurnResult) {
+	in.isAnswering.Store(true)
+	defer in.isAnswering.Store(false)
 	defer func() {
 		if recovered := recover(); recovered != nil {
 			result = raised(faultOf(recovered))

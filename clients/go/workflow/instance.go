@@ -182,8 +182,13 @@ func (in *instance) apply(turn wire.WorkflowTurn) error {
 		if err := in.take(event); err != nil {
 			return err
 		}
+		// The history loses an update that no handler takes. So its arrival alone must not wake a
+		// condition, as one on the time.
+		if event.Type == eventUpdate && !in.handleUpdate() {
+			continue
+		}
 		in.runUntilIdle()
-		for in.err == nil && in.ending == nil && (in.wake() || in.handleUpdate() || in.end() || in.interrupt()) {
+		for in.err == nil && in.ending == nil && (in.wake() || in.handleUpdate() || in.err != nil || in.end() || in.interrupt()) {
 			in.runUntilIdle()
 		}
 	}
@@ -266,14 +271,30 @@ func (in *instance) wake() (hasWoken bool) {
 	return false
 }
 
-func (in *instance) handleUpdate() bool {
-	if len(in.queuedUpdates) == 0 || in.isHandlingUpdate() || in.outcome != nil || in.isStopping {
-		return false
+// handleUpdate starts the handler of the next update that has one, and refuses those before it.
+func (in *instance) handleUpdate() (hasStarted bool) {
+	// The type of an input may have its own code to read it.
+	defer func() {
+		if recovered := recover(); recovered != nil {
+			in.fail(faultOf(recovered))
+		}
+	}()
+	for len(in.queuedUpdates) > 0 && in.err == nil && !in.isHandlingUpdate() && in.outcome == nil && !in.isStopping {
+		update := in.queuedUpdates[0]
+		in.queuedUpdates = in.queuedUpdates[1:]
+		reply := &command{message: wire.TurnCommand{Type: commandReply, Name: update.ID}, place: "the handler of " + update.Name, takesAnyInput: true}
+		call, err := prepare(in.updates, "update", update.Name, update.Value)
+		if err == nil {
+			in.updating = in.spawn(func() { in.runUpdate(update.Name, call, reply) })
+			return true
+		}
+		// The history leaves this reply out, so a replay would find no match for it, and send it again.
+		if in.isLive.Load() {
+			reply.message.Error = describe(err)
+			in.journal.add(reply)
+		}
 	}
-	update := in.queuedUpdates[0]
-	in.queuedUpdates = in.queuedUpdates[1:]
-	in.updating = in.spawn(func() { in.runUpdate(update) })
-	return true
+	return false
 }
 
 func (in *instance) interrupt() bool {

@@ -32,6 +32,10 @@ func (c *command) isMessage() bool {
 	return c.message.Type == commandSend || c.message.Type == commandReply
 }
 
+// isBackoff is true for the command by which a replay knows that a step was to be retried. So that is
+// stored even if the code has stopped waiting for it, or has ended, within the same turn.
+func (c *command) isBackoff() bool { return c.message.Type == commandBackoff }
+
 func (c *command) isLike(stored wire.TurnCommand) bool {
 	return stored.Type == c.message.Type && stored.Name == c.message.Name
 }
@@ -44,10 +48,11 @@ func (c *command) isSame(stored wire.TurnCommand) bool {
 	return c.isLike(stored) && stored.Input == c.message.Input
 }
 
-// isTwin is isSame with the same child or recipient too. Without it, a loop over a map could swap the
-// results of children that differ only in their ids.
-func (c *command) isTwin(stored wire.TurnCommand) bool {
-	return c.isSame(stored) && (c.message.ID == "" || c.message.ID == stored.ID)
+func (c *command) hasIDOrTime() bool { return c.message.ID != "" || c.message.At != nil }
+
+func (c *command) sharesIDAndTime(stored wire.TurnCommand) bool {
+	given, known := c.message.At, stored.At
+	return c.message.ID == stored.ID && (given == nil || known != nil && *given == *known)
 }
 
 func (c *command) isCloseTo(stored wire.TurnCommand) bool {
@@ -92,7 +97,9 @@ func (j *journal) add(c *command) *command {
 
 // withdraw ends the wait for a command. A step or a child stays open until it ends.
 func (j *journal) withdraw(c *command, tell bool) {
-	if position := slices.Index(j.unsent, c); position >= 0 {
+	if c.isBackoff() {
+		c.onOutcome = nil
+	} else if position := slices.Index(j.unsent, c); position >= 0 {
 		j.unsent = slices.Delete(j.unsent, position, position+1)
 	}
 	if number := c.message.Number; j.open[number] == c {
@@ -129,11 +136,11 @@ func (j *journal) pending() []*command {
 	return slices.DeleteFunc(append(j.opened(), j.unsent...), (*command).isMessage)
 }
 
-// flush ends a new turn. It returns the wanted ones of its commands, and the withdrawn numbers.
+// flush ends a new turn. It returns its backoffs and wanted commands, and the withdrawn numbers.
 func (j *journal) flush(isWanted func(*command) bool) (messages []wire.TurnCommand, withdrawn []int32) {
 	var left []*command
 	for _, c := range j.unsent {
-		if isWanted(c) {
+		if c.isBackoff() || isWanted(c) {
 			j.markStored(c, j.lastNumber+1)
 			messages = append(messages, c.message)
 		} else {
@@ -149,22 +156,36 @@ func (j *journal) flush(isWanted func(*command) bool) (messages []wire.TurnComma
 // match ends a replayed turn. state says what the code does if it asks for nothing.
 func (j *journal) match(stored []wire.TurnCommand, state func() string) error {
 	clear(j.withdrawn)
-	for _, fits := range []func(*command, wire.TurnCommand) bool{(*command).isTwin, (*command).isSame, (*command).isCloseTo} {
-		var left []wire.TurnCommand
-		for _, one := range stored {
-			if position := slices.IndexFunc(j.unsent, func(c *command) bool { return fits(c, one) }); position >= 0 {
-				j.markStored(j.unsent[position], one.Number)
-				j.unsent = slices.Delete(j.unsent, position, position+1)
-			} else {
-				left = append(left, one)
-			}
-		}
-		stored = left
+	// Equal ids and times go first. Otherwise a loop over a map could swap the outcomes of children or
+	// timers that differ in nothing else.
+	for _, needsIDAndTime := range []bool{true, false} {
+		stored = j.assign(stored, (*command).isSame, needsIDAndTime)
+		stored = j.assign(stored, (*command).isCloseTo, needsIDAndTime)
 	}
 	if len(stored) > 0 {
 		return &divergence{j.difference(stored[0], state), stored[0].Number}
 	}
 	return nil
+}
+
+// assign gives the number of each stored command to the first unsent one that fits, and returns the rest.
+func (j *journal) assign(stored []wire.TurnCommand, fits func(*command, wire.TurnCommand) bool, needsIDAndTime bool) (left []wire.TurnCommand) {
+	candidates := slices.DeleteFunc(slices.Clone(j.unsent), func(c *command) bool { return needsIDAndTime && !c.hasIDOrTime() })
+	assigned := map[*command]bool{}
+	for _, one := range stored {
+		position := slices.IndexFunc(candidates, func(c *command) bool {
+			return (!needsIDAndTime || c.sharesIDAndTime(one)) && fits(c, one)
+		})
+		if position < 0 {
+			left = append(left, one)
+			continue
+		}
+		j.markStored(candidates[position], one.Number)
+		assigned[candidates[position]] = true
+		candidates = slices.Delete(candidates, position, position+1)
+	}
+	j.unsent = slices.DeleteFunc(j.unsent, func(c *command) bool { return assigned[c] })
+	return left
 }
 
 func (j *journal) markStored(c *command, number int32) {

@@ -68,6 +68,8 @@ type scheduler struct {
 	err error
 
 	controller atomic.Uint64
+	// isAnswering is set while a query runs.
+	isAnswering atomic.Bool
 	// isClosed makes every use of the context end its goroutine.
 	isClosed atomic.Bool
 	// strays has the first use of the context by a goroutine without the control.
@@ -215,7 +217,7 @@ func (s *scheduler) await(p *promise) error {
 	}
 	p.isRead = true
 	if isCancellation(p.err) {
-		c.cancelled = &cancellation{place: c.place}
+		c.cancelled = &cancellation{place: c.place, scheduler: s}
 		return c.cancelled
 	}
 	return p.err

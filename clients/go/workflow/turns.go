@@ -68,7 +68,8 @@ func (t *turns) run(item wire.TurnItem, maxBytes int) wire.TurnResult {
 		return raised(failure)
 	}
 	switch {
-	case item.Query != nil && item.After != "" && result.Outcome != outcomeDiverged:
+	// An instance that has replayed further turns is no longer the one that After names.
+	case item.Query != nil && item.After != "" && len(item.History) == 0:
 		t.keep(item.After, in)
 	case item.Next != nil && result.Outcome == outcomeWaiting:
 		t.keep(item.Token, in)
