@@ -168,6 +168,8 @@ func TestAnIgnoredCancellationStartsNothing(t *testing.T) {
 	work(t, rt, 0, goesOn, returns, handles, charge)
 	cancelled := func(w *workflow.Workflow[none, none], id string) workflow.Handle[none] {
 		handle := must(w.Start(ctx, rt.Client, none{}, workflow.WithID(id)))
+		// An instance that has not begun would be terminated instead.
+		eventually(t, id+" has begun", func() bool { return must(handle.Status(ctx)).State == "RUNNING" })
 		is(t, handle.Cancel(ctx), nil)
 		return handle
 	}
