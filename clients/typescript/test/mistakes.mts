@@ -32,12 +32,6 @@ const acts: Record<string, (ctx: WorkflowContext) => unknown> = {
       .then(() => Math.random())
       .catch(() => 0),
   counter: (ctx) => ctx.step(echo, counter++),
-  endless: () => {
-    for (;;) counter++;
-  },
-  endlessAwait: async () => {
-    for (;;) await Promise.resolve();
-  },
   harmless: async (ctx) => {
     console.log("a line");
     void ctx.step(refuse).then(() => "never");

@@ -31,8 +31,6 @@ const MISTAKES = {
   environment: "process.env.HOME",
   caught: "Math.random",
   counter: "asks for the step echo",
-  endless: "blocks its worker",
-  endlessAwait: "blocks its worker",
 };
 
 const act = remoteWorkflow<string, unknown>("careless", "act");

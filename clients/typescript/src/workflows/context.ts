@@ -1,5 +1,6 @@
 // What the code of a workflow can do.
 
+import { types } from "node:util";
 import { sha256 } from "../digest.js";
 import type { PublishOptions } from "../events.js";
 import type { TurnCommand } from "../generated.js";
@@ -159,12 +160,17 @@ export class WorkflowContext {
   on<I, R>(update: Update<I, R>, handle: (input: Given<I>) => Given<R> | Promise<Given<R>>): void;
   on(request: Declaration, handle: (input: never) => unknown): void {
     if (request.kind !== "query") checkKind(request, "update");
+    // What it did after its first `await` could no longer be told from the workflow's own code.
+    else if (types.isAsyncFunction(handle))
+      throw new TypeError(`the handler of ${request.title} cannot be async`);
+    this.#instance.checkOpen();
     const { queries, updates } = this.#instance;
     (request.kind === "query" ? queries : updates).set(request.name, { request, handle });
   }
 
   /** Waits until no handler of an update is at work, and so may still change the state. */
   updatesDone(): Wait<boolean> {
+    this.#instance.checkOpen();
     this.#awaitsUpdates = true;
     return this.until(() => !this.#instance.isHandlingUpdate);
   }

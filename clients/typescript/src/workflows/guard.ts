@@ -2,6 +2,9 @@
 //
 // Functions that start nothing asynchronous, or that must not even begin, are wrapped. An async hook
 // sees the rest. All of it lets other code pass, which it tells apart by the async context.
+//
+// The wrappers are in place only while turns run. Those never wait for I/O or a timer, so the rest of
+// the app finds Node's own functions, or the fakes that a test has put there.
 
 import { createHook } from "node:async_hooks";
 import childProcess from "node:child_process";
@@ -24,9 +27,12 @@ const TIMERS = ["setTimeout", "setInterval", "setImmediate"];
 const RANDOM_FUNCTIONS = ["randomUUID", "randomBytes", "randomInt", "randomFillSync"];
 const HARMLESS_RESOURCES = new Set(["PROMISE", "Microtask"]);
 const TIMER_RESOURCES = new Set(["Timeout", "Immediate", "TickObject"]);
-/** What the console, the module loader, loggers and telemetry do has no influence on a workflow. */
+/**
+ * What the console, the module loader, loggers and telemetry do has no influence on a workflow. Nor
+ * has the handling of an uncaught exception, where a further error would end the process.
+ */
 const EXEMPT =
-  /^node:internal\/(console|modules\/cjs|source_map)\/|node_modules.(pino|winston|debug|prom-client|@opentelemetry|@sentry)[\\/]/;
+  /^node:internal\/(console|modules\/cjs|source_map)\/|^node:internal\/process\/execution:|node_modules.(pino|winston|debug|prom-client|@opentelemetry|@sentry)[\\/]/;
 
 /** The code of a workflow has done something that a replay would not repeat. */
 export class NotDeterministic extends Error {
@@ -58,44 +64,41 @@ export function unguarded<T>(work: () => T): T {
   return served.run({}, work);
 }
 
+let holders = 0;
+/** What puts back the properties that `replace` has changed. */
+const restorations: (() => void)[] = [];
+
+/** Puts a proxy in the place of a property until `disarm`. It keeps those of the original. */
+function wrap<T extends object>(owner: object, name: string, handler: ProxyHandler<T>): void {
+  const original: unknown = Reflect.get(owner, name);
+  if (original) replace(owner, name, new Proxy(original as T, handler));
+}
+
+function replace(owner: object, name: string, value: unknown): void {
+  const before = Reflect.getOwnPropertyDescriptor(owner, name);
+  const enumerable = before?.enumerable;
+  Reflect.defineProperty(owner, name, { value, enumerable, writable: true, configurable: true });
+  restorations.push(() => {
+    // A module that was loaded meanwhile may have put its own wrapper around this one.
+    if (Reflect.get(owner, name) !== value) return;
+    if (before) Reflect.defineProperty(owner, name, before);
+    else Reflect.deleteProperty(owner, name);
+  });
+}
+
 function forbid(owner: object, prefix: string, names: string[], why: string): void {
   for (const name of names) {
-    const original: unknown = Reflect.get(owner, name);
-    if (typeof original !== "function") continue;
-    const what = `${prefix}${name}()`;
-    // A proxy keeps the function's properties, such as the one for `promisify`.
-    const wrapped = new Proxy(original, {
+    if (typeof Reflect.get(owner, name) !== "function") continue;
+    wrap<() => unknown>(owner, name, {
       apply(target, self, parameters): unknown {
-        check(what, why);
+        if (holders > 0) check(`${prefix}${name}()`, why);
         return Reflect.apply(target, self, parameters);
       },
     });
-    Reflect.set(owner, name, wrapped);
   }
 }
 
-/**
- * Keeps what a workflow leaves unhandled from ending the process. A listener would not do: the app's
- * own listeners would still end it, and Node would no longer end it for the errors of other code.
- */
-function containErrors(): void {
-  const emit = process.emit.bind(process) as (event: string, ...details: unknown[]) => boolean;
-  const contained = (event: string, ...details: unknown[]): boolean => {
-    const isError = event === "unhandledRejection" || event === "uncaughtException";
-    const instance = isError ? served.getStore()?.branch?.instance : undefined;
-    if (!instance) return emit(event, ...details);
-    const [error] = details;
-    if (!(error instanceof Cancelled || error instanceof NotDeterministic))
-      console.warn("the workflow %s has not handled an error:", instance.id, error);
-    return true;
-  };
-  process.emit = contained as typeof process.emit;
-}
-
-let isInstalled = false;
-
-function install(): void {
-  isInstalled = true;
+function forbidAll(): void {
   const functionsOf = (owner: object) => Object.keys(owner).filter((name) => /^[a-z]/.test(name));
   forbid(Math, "Math.", ["random"], RANDOM);
   forbid(crypto, "crypto.", RANDOM_FUNCTIONS, RANDOM);
@@ -111,8 +114,32 @@ function install(): void {
   forbid(fs, "fs.", functionsOf(fs), EFFECT);
   forbid(fs.promises, "fs.", functionsOf(fs.promises), EFFECT);
   forbid(childProcess, "", functionsOf(childProcess), EFFECT);
-  syncBuiltinESMExports();
-  containErrors();
+}
+
+let containsErrors = false;
+
+/**
+ * Keeps a rejection that a workflow has not handled yet, and the guard's own errors, from ending the
+ * process, which each replay would do again. A listener would not do: the app's own listeners would
+ * still end it, and Node would no longer end it for the errors of other code. Node reports these
+ * after the turn, so this wrapper stays.
+ */
+function containErrors(): void {
+  containsErrors = true;
+  const emit = process.emit.bind(process) as (event: string, ...details: unknown[]) => boolean;
+  const contained = (event: string, ...details: unknown[]): boolean => {
+    const [error] = details;
+    // Its instance is paused already.
+    if (event === "uncaughtException" && error instanceof NotDeterministic) return true;
+    const instance = event === "unhandledRejection" && served.getStore()?.branch?.instance;
+    if (!instance) return emit(event, ...details);
+    if (!(error instanceof Cancelled || error instanceof NotDeterministic))
+      unguarded(() => {
+        console.warn("the workflow %s has not handled an error:", instance.id, error);
+      });
+    return true;
+  };
+  process.emit = contained as typeof process.emit;
 }
 
 const hook = createHook({
@@ -123,15 +150,19 @@ const hook = createHook({
   },
 });
 
-const RealDate = Date;
-const now = () => served.getStore()?.branch?.instance.now ?? RealDate.now();
 /** In a workflow, the current time is that of `ctx.now()`. */
-const WorkflowDate = new Proxy(RealDate, {
-  apply: () => new RealDate(now()).toString(),
-  construct: (target, parameters, derived) =>
-    Reflect.construct(target, parameters.length > 0 ? parameters : [now()], derived) as object,
-  get: (target, name): unknown => (name === "now" ? now : Reflect.get(target, name)),
-});
+function wrapDate(): void {
+  const now = () => served.getStore()?.branch?.instance.now;
+  wrap<() => number>(Date, "now", { apply: (target, self) => now() ?? target.call(self) });
+  wrap<DateConstructor>(globalThis, "Date", {
+    apply: (target) => new target(target.now()).toString(),
+    construct(target, parameters, derived) {
+      const time = parameters.length === 0 ? now() : undefined;
+      return Reflect.construct(target, time === undefined ? parameters : [time], derived) as object;
+    },
+  });
+  replace(Date.prototype, "constructor", Date);
+}
 
 const isOfGuard = (frame: string) =>
   isOwn(frame) ||
@@ -149,23 +180,26 @@ const environmentGuard: ProxyHandler<NodeJS.ProcessEnv> = {
   set: (target, name, value) => Reflect.set(target, name, value),
 };
 
-let holders = 0;
-let outside = { date: Date, env: process.env };
+const realSetTimeout = timers.setTimeout;
+let areImportsWrapped = false;
 
-/** Switches on what would slow down or surprise other code, for as long as turns run. */
+/** Switches the guard on, for as long as turns run. */
 export function arm(): void {
-  if (!isInstalled) install();
+  if (!containsErrors) containErrors();
   if (holders++ > 0) return;
-  outside = { date: Date, env: process.env };
-  globalThis.Date = RealDate.prototype.constructor = WorkflowDate;
-  process.env = new Proxy(process.env, environmentGuard);
+  // Named imports of ES modules keep their wrappers. Node can only update all of them at once, which
+  // would also make a test's fakes permanent. So this is done once, and not under fake timers.
+  const wrapsImports = !areImportsWrapped && timers.setTimeout === realSetTimeout;
+  forbidAll();
+  wrapDate();
+  if (wrapsImports) syncBuiltinESMExports();
+  areImportsWrapped ||= wrapsImports;
+  wrap(process, "env", environmentGuard);
   hook.enable();
 }
 
 export function disarm(): void {
   if (--holders > 0) return;
   hook.disable();
-  process.env = outside.env;
-  globalThis.Date = outside.date;
-  RealDate.prototype.constructor = RealDate;
+  for (let restore; (restore = restorations.pop());) restore();
 }

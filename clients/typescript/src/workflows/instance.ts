@@ -74,7 +74,6 @@ export class Instance {
   readonly #context = { branch: { instance: this } };
   readonly #queuedUpdates: api.TurnEvent[] = [];
   #phase: "between turns" | "turn" | "query" = "between turns";
-  #isAbandoned = false;
   #isCancelled = false;
   /** Whether the code has yet to see the cancellation. */
   #isCancelPending = false;
@@ -166,11 +165,6 @@ export class Instance {
     this.failure ??= { error };
   }
 
-  /** Its code has been ended by force, so the turn must never go on or have a result. */
-  abandon(): void {
-    this.#isAbandoned = true;
-  }
-
   /** Throws unless the code may change the instance now. */
   checkOpen(): void {
     if (this.#phase === "turn") return;
@@ -186,10 +180,11 @@ export class Instance {
 
   async #apply(turn: api.WorkflowTurn): Promise<void> {
     this.turn = turn;
-    this.now = Math.max(this.now, Number(turn.time));
     this.#phase = "turn";
     for (const event of turn.events) {
       this.onActivation?.();
+      if (event.type === "update" && !this.#admit(event)) continue;
+      this.now = Math.max(this.now, Number(turn.time));
       this.#take(event);
       do await this.#idle();
       while (!this.failure && !this.#ending && this.#proceed());
@@ -200,10 +195,34 @@ export class Instance {
   /** Called from a microtask, this waits until no other is left, and so until all code waits. */
   #idle(): Promise<void> {
     return new Promise((resolve) => {
-      afterMicrotasks(() => {
-        if (!this.#isAbandoned) resolve();
-      });
+      afterMicrotasks(resolve);
     });
+  }
+
+  /**
+   * Whether a handler begins for this update now. If not, no code runs and no time passes, since the
+   * history leaves out an update that turns out to be unhandled.
+   */
+  #admit(update: api.TurnEvent): boolean {
+    if (this.#takesUpdates()) return this.#callFor(update) !== undefined;
+    this.#queuedUpdates.push(update);
+    return false;
+  }
+
+  #takesUpdates(): boolean {
+    return !(this.isHandlingUpdate || this.#outcome || this.#isStopping || this.failure);
+  }
+
+  /** The call of the handler. Refuses an update that no handler can take. */
+  #callFor({ name, id, value }: api.TurnEvent): (() => unknown) | undefined {
+    const call = served.run(this.#context, () =>
+      prepare(this.updates, "update", name ?? "", value),
+    );
+    if (typeof call === "function") return call;
+    // The history never has this answer, so a replay would send it again.
+    if (!this.isReplaying)
+      this.journal.add({ message: { type: "reply", number: 0, name: id ?? "", error: call } });
+    return undefined;
   }
 
   #take(event: api.TurnEvent): void {
@@ -269,10 +288,11 @@ export class Instance {
   }
 
   #handleUpdate(): boolean {
-    if (this.isHandlingUpdate || this.#outcome || this.#isStopping) return false;
-    const update = this.#queuedUpdates.shift();
-    if (update) void served.run(this.#context, () => this.#update(update));
-    return update !== undefined;
+    const update = this.#takesUpdates() ? this.#queuedUpdates.shift() : undefined;
+    if (!update) return false;
+    const call = this.#callFor(update);
+    if (call) void served.run(this.#context, () => this.#update(update, call));
+    return true;
   }
 
   #interrupt(): boolean {
@@ -345,15 +365,14 @@ export class Instance {
     }
   }
 
-  async #update(update: api.TurnEvent): Promise<void> {
+  async #update(update: api.TurnEvent, call: () => unknown): Promise<void> {
     const name = update.name ?? "";
     const message: api.TurnCommand = { type: "reply", number: 0, name: update.id ?? "" };
-    const call = prepare(this.updates, "update", name, update.value);
     this.isHandlingUpdate = true;
     try {
-      if (typeof call !== "function") message.error = call;
-      else message.input = dump(await call(), `the answer to ${name}`, this.maxBytes);
-    } catch (error) {
+      message.input = dump(await call(), `the answer to ${name}`, this.maxBytes);
+    } catch (thrown) {
+      const error = soleCause(thrown);
       if (!(error instanceof Rejected || error instanceof Cancelled)) {
         this.fail(error);
         return;

@@ -9,6 +9,11 @@ import { UNKNOWN_PLACE } from "./places.js";
 
 export const WORK = ["step", "child"];
 export const MESSAGES = ["send", "reply"];
+/**
+ * A replay knows by this command that a step was to be retried. So it is stored even if the code has
+ * stopped waiting for it, or has ended, within the same turn.
+ */
+export const BACKOFF = "backoff";
 const SHOWN_CHARACTERS = 200;
 const NOUNS: Record<string, (name: string) => string> = {
   step: (name) => `the step ${name}`,
@@ -57,6 +62,11 @@ function isClose(command: Command, stored: TurnCommand): boolean {
   return agrees(load(stored.input), load(command.message.input));
 }
 
+/** What tells two children with one input apart, or two timers. */
+function identityOf({ type, name, id, at }: TurnCommand): string {
+  return [type, name, id, at].join("\n");
+}
+
 function shown({ type, name, input }: TurnCommand): string {
   const noun = NOUNS[type]?.(name) ?? type;
   return !input || type === "reply" ? noun : `${noun} with ${input.slice(0, SHOWN_CHARACTERS)}`;
@@ -75,8 +85,9 @@ export class Journal {
 
   /** The code no longer waits for `command`. A step or a child stays open until it ends. */
   withdraw(command: Command, tell = true): void {
-    this.#unsent.delete(command);
     const { number, type } = command.message;
+    if (type === BACKOFF) command.onOutcome = undefined;
+    else this.#unsent.delete(command);
     if (this.#open.get(number) !== command) return;
     if (!WORK.includes(type)) this.#open.delete(number);
     if (tell) this.#withdrawn.add(number);
@@ -99,7 +110,8 @@ export class Journal {
   flush(types?: string[]): { commands: TurnCommand[]; withdrawn: number[] } {
     const commands: TurnCommand[] = [];
     for (const command of this.#unsent) {
-      if (types && !types.includes(command.message.type)) continue;
+      const { type } = command.message;
+      if (types && !types.includes(type) && type !== BACKOFF) continue;
       this.#markStored(command, this.#lastNumber + 1);
       commands.push(command.message);
     }
@@ -111,22 +123,31 @@ export class Journal {
   /** Ends a replayed turn. `state` says what the code does if it asks for nothing. */
   match(storedCommands: TurnCommand[], state: () => string): void {
     this.#withdrawn.clear();
-    const inexact: TurnCommand[] = [];
-    for (const stored of storedCommands) {
-      const same = this.#find(isSame, stored);
-      if (same) this.#markStored(same, stored.number);
-      else inexact.push(stored);
+    const byIdentity = new Map<string, Set<Command>>();
+    for (const command of this.#unsent) {
+      const identity = identityOf(command.message);
+      byIdentity.set(identity, (byIdentity.get(identity) ?? new Set<Command>()).add(command));
     }
-    for (const stored of inexact) {
-      const close = this.#find(isClose, stored);
-      if (!close) throw new Diverged(this.#difference(stored, state), stored.number);
-      this.#markStored(close, stored.number);
-    }
+
+    // The best matches come first, so that no worse one takes their commands.
+    let left = storedCommands;
+    for (const fits of [isSame, isClose])
+      left = left.filter((one) => !this.#claim(byIdentity.get(identityOf(one)), fits, one));
+    for (const fits of [isSame, isClose])
+      left = left.filter((one) => !this.#claim(this.#unsent, fits, one));
+    const [missing] = left;
+    if (missing) throw new Diverged(this.#difference(missing, state), missing.number);
   }
 
-  #find(fits: typeof isLike, stored: TurnCommand): Command | undefined {
-    for (const command of this.#unsent) if (fits(command, stored)) return command;
-    return undefined;
+  /** Gives the number of `stored` to the first candidate that fits, if one does. */
+  #claim(candidates: Set<Command> | undefined, fits: typeof isLike, stored: TurnCommand): boolean {
+    for (const command of candidates ?? []) {
+      if (!fits(command, stored)) continue;
+      candidates?.delete(command);
+      this.#markStored(command, stored.number);
+      return true;
+    }
+    return false;
   }
 
   #markStored(command: Command, number: number): void {
@@ -138,7 +159,7 @@ export class Journal {
 
   #difference(stored: TurnCommand, state: () => string): string {
     const history = `but number ${stored.number} in the history is ${shown(stored)}`;
-    const alike = this.#find(isLike, stored);
+    const alike = [...this.#unsent].find((command) => isLike(command, stored));
     const [asked] = alike ? [alike] : this.#unsent;
     if (!asked) return `${state()}, ${history}`;
     const hint =

@@ -1,6 +1,5 @@
 // Runs the turns of a worker one after the other, and keeps the instances that may have another.
 
-import { setImmediate } from "node:timers";
 import type { TurnItem } from "../generated.js";
 import type { Workflow } from "./definitions.js";
 import { arm, disarm, unguarded } from "./guard.js";
@@ -8,6 +7,9 @@ import { Instance, NotRegistered } from "./instance.js";
 import { Diverged } from "./journal.js";
 import { describe, type TurnResult, wellFormed } from "./payloads.js";
 import { Watchdog } from "./watchdog.js";
+
+/** Taken at once, since a test may fake it later. */
+const inNextTask = setImmediate;
 
 interface Job {
   item: TurnItem;
@@ -21,7 +23,6 @@ export class Turns {
   readonly #jobs: Job[] = [];
   readonly #watchdog?: Watchdog;
   readonly #onActivation = () => this.#watchdog?.feed();
-  #current?: Instance;
   #working?: Promise<void>;
   #onIdle?: () => void;
 
@@ -30,20 +31,15 @@ export class Turns {
     private readonly cacheSize: number,
     private readonly respond: (result: TurnResult) => void,
   ) {
-    if (workflows.size > 0)
-      this.#watchdog = new Watchdog(
-        () => this.#current?.abandon(),
-        (place) => {
-          this.#giveUp(place);
-        },
-      );
+    if (workflows.size > 0) this.#watchdog = new Watchdog();
   }
 
   submit(item: TurnItem, maxBytes: number): void {
     this.#jobs.push({ item, maxBytes });
     if (this.#working) return;
     this.#working = new Promise((resolve) => (this.#onIdle = resolve));
-    this.#workSoon();
+    // In a task of its own, so that no other code runs while the guard is armed.
+    inNextTask(() => void unguarded(() => this.#work()));
   }
 
   async close(): Promise<void> {
@@ -52,15 +48,10 @@ export class Turns {
     await this.#watchdog?.close();
   }
 
-  /** In a task of its own, so that no other code is under way if the watchdog has to end it. */
-  #workSoon(): void {
-    setImmediate(() => void unguarded(() => this.#work()));
-  }
-
   async #work(): Promise<void> {
     arm();
     for (let job; (job = this.#jobs[0]); this.#jobs.shift()) {
-      this.#watchdog?.feed();
+      this.#watchdog?.watch(job.item.instance);
       this.respond(await this.#serve(job));
     }
     this.#watchdog?.rest();
@@ -69,33 +60,18 @@ export class Turns {
     this.#onIdle?.();
   }
 
-  /** The watchdog has ended `#work`. This pauses the instance, and lets the others go on. */
-  #giveUp(place: string): void {
-    this.#watchdog?.rest();
-    disarm();
-    const job = this.#jobs.shift();
-    this.#workSoon();
-    if (!job) return;
-    const message = `${place} blocks its worker: await something of ctx, or use a step`;
-    console.error("the workflow %s is paused: %s", job.item.instance, message);
-    const error = { type: "NotDeterministic", message };
-    this.respond({ token: job.item.token, outcome: "raised", error });
-  }
-
   async #serve({ item, maxBytes }: Job): Promise<TurnResult> {
     const { token, after } = item;
     const instance = after ? this.#cache.get(after) : this.#create(item);
     if (after) this.#cache.delete(after);
     if (!instance) return { token, outcome: "uncached" };
 
-    this.#current = instance;
     let result = await run(instance, item, maxBytes);
     if (result.outcome === "diverged") {
       // A second replay, of the whole history, finds the line.
       if (after) return { token, outcome: "uncached" };
       const traced = this.#create(item);
       traced.tracesCalls = true;
-      this.#current = traced;
       const again = await run(traced, { ...item, next: null, query: null }, maxBytes);
       if (again.outcome === "diverged") result = again;
       console.error(
@@ -103,8 +79,10 @@ export class Turns {
         instance.id,
         result.error?.message,
       );
-    } else if (item.query && after) this.#keep(after, instance);
-    else if (item.next && result.outcome === "waiting") this.#keep(token, instance);
+    } else if (item.query) {
+      // An instance that has replayed further turns is no longer the one that `after` names.
+      if (after && item.history.length === 0) this.#keep(after, instance);
+    } else if (item.next && result.outcome === "waiting") this.#keep(token, instance);
     return result;
   }
 

@@ -6,7 +6,7 @@ import type { CodeError, TurnCommand, TurnEvent } from "../generated.js";
 import { MS_PER_SECOND } from "../time.js";
 import { type Definition, pauseSeconds, type Retry } from "./definitions.js";
 import type { Instance } from "./instance.js";
-import type { Command } from "./journal.js";
+import { BACKOFF, type Command } from "./journal.js";
 import { load } from "./payloads.js";
 
 const WAITER = Symbol("waiter");
@@ -117,7 +117,7 @@ export class Work<T> extends Waiter<T> {
     } else if (retry && id && this.#isRetried(id, error, retry)) {
       this.message.id = id;
       const at = timestamp(instance.now + pauseSeconds(retry, this.#attempts) * MS_PER_SECOND);
-      this.ask({ type: "backoff", number: 0, name: id, at }, () => {
+      this.ask({ type: BACKOFF, number: 0, name: id, at }, () => {
         this.#attempt();
       });
     } else if (error.type === "Rejected") {
@@ -131,7 +131,7 @@ export class Work<T> extends Waiter<T> {
   #isRetried(key: string, error: CodeError, retry: Required<Retry>): boolean {
     // A replay follows the history, so a deploy may change the policy.
     if (this.instance.isReplaying)
-      return this.instance.turn.commands.some((one) => one.type === "backoff" && one.name === key);
+      return this.instance.turn.commands.some((one) => one.type === BACKOFF && one.name === key);
     return !error.permanent && this.#attempts < retry.attempts;
   }
 }
