@@ -135,3 +135,20 @@ def test_an_instance_that_has_not_begun_is_cancelled_without_a_worker(site):
     trip = site.instance("trip").start("trip")
     trip.cancel()
     assert trip.end()["output"] == '"cancelled"'
+
+
+def test_an_id_starts_one_instance_unless_it_is_to_be_reused(site):
+    site.start_worker()
+    assert site.instance("sum").start("sequence", 2).result() == 1
+    again = ("start", "sequence", "--id", "sum", "--input", "3")
+    assert "already exists" in site.command(*again).stderr
+    assert site.command(*again, "--reuse-id").returncode == 0
+    assert site.instance("sum").result() == 3
+
+
+def test_an_update_that_times_out_says_that_it_still_waits(site):
+    cart = site.instance("cart").start("cart", {"items": [], "balance": 0})
+    update = ("update", "cart", "deposit", "--input", "4", "--request-id", "a")
+    assert "request id a" in site.command(*update, "--timeout", "1s").stderr
+    site.start_worker()
+    assert (site.command(*update).stdout, site.get(cart.id)) == ("4\n", 4)

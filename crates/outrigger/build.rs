@@ -48,10 +48,12 @@ fn collect(source: &Path, place: &Path, files: &mut Vec<(PathBuf, PathBuf)>) -> 
 
     for entry in fs::read_dir(source)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.')
-            && !name.ends_with(".egg-info")
-            && !LEFT_OUT.contains(&name.as_str())
-        {
+        let is_generated = name.starts_with('.')
+            || name.ends_with(".egg-info")
+            || LEFT_OUT.contains(&name.as_str());
+        // Go keeps a package's tests beside its code.
+        let is_test_of_client = place.starts_with(CLIENT_FOLDER) && name.ends_with("_test.go");
+        if !is_generated && !is_test_of_client {
             collect(&source.join(&name), &place.join(&name), files)?;
         }
     }

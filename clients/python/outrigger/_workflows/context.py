@@ -108,7 +108,10 @@ class Context:
     def compensate(
         self, step: "Step[Unpack[Arguments], Any]", *arguments: "Unpack[Arguments]"
     ) -> None:
-        """Has a step run if the workflow is cancelled or raises `Rejected`; the last one first."""
+        """Has a step run if the workflow is cancelled or raises `Rejected`; the last one first.
+
+        Call it before the step that it undoes, which may have its effect without returning.
+        """
         message = self._message("step", Step, step, arguments)
         place = places.of_caller()
         retry = step.options.retry

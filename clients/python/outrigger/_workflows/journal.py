@@ -43,6 +43,10 @@ class Command:
     on_interrupt: Callable[[], object] | None = None
     compares_input: bool = True
 
+    def has_id_of(self, stored: _wire.TurnCommand) -> bool:
+        id = self.message.get("id")
+        return id is not None and id == stored.get("id") and self.is_close_to(stored)
+
     def is_same(self, stored: _wire.TurnCommand) -> bool:
         # A further attempt is known by its key, since a rerun may have given it another input.
         if self.message["type"] == "step" and "id" in self.message:
@@ -125,17 +129,23 @@ class Journal:
     def match(self, stored_commands: Sequence[_wire.TurnCommand], state: Callable[[], str]) -> None:
         """Ends a replayed turn. `state` says what the code does if it asks for nothing."""
         self._withdrawn.clear()
-        inexact = []
-        for stored in stored_commands:
-            if same := next((one for one in self._unsent if one.is_same(stored)), None):
-                self._mark_stored(same, stored["number"])
-            else:
-                inexact.append(stored)
-        for stored in inexact:
-            close = next((one for one in self._unsent if one.is_close_to(stored)), None)
-            if close is None:
-                raise Diverged(self._difference(stored, state), stored["number"])
-            self._mark_stored(close, stored["number"])
+        unmatched = list(stored_commands)
+        # The best matches first, so that no command takes the stored one of another.
+        for matches in (Command.has_id_of, Command.is_same, Command.is_close_to):
+            unmatched = [stored for stored in unmatched if not self._take(stored, matches)]
+        if unmatched:
+            raise Diverged(self._difference(unmatched[0], state), unmatched[0]["number"])
+
+    def _take(
+        self, stored: _wire.TurnCommand, matches: Callable[[Command, _wire.TurnCommand], bool]
+    ) -> bool:
+        # Only children are known by ids of the code's choice. A large fan-out of steps is not searched.
+        if matches is Command.has_id_of and stored["type"] != "child":
+            return False
+        found = next((one for one in self._unsent if matches(one, stored)), None)
+        if found:
+            self._mark_stored(found, stored["number"])
+        return found is not None
 
     def _mark_stored(self, command: Command, number: int) -> None:
         del self._unsent[command]

@@ -59,6 +59,8 @@ class Steps:
         task.add_done_callback(self._tasks.discard)
 
     async def finish(self) -> None:
+        if self._tasks:
+            log.warning("the worker stops after its %d running steps", len(self._tasks))
         while self._tasks:
             await asyncio.wait(self._tasks)
         self._threads.shutdown(wait=False)

@@ -157,7 +157,7 @@ async fn update(x: &Exchange<'_>, request: Request<'_, UpdateWorkflow>) -> Resul
         within(&*x.host.world, just_before(x.deadline, x), workflows.reply_to(&id, &update.id));
     let reply = replied.await.map_err(|_| {
         let message = format!(
-            "{id:?} has the update, and has not answered it yet: repeat the request with the id {} to get the answer",
+            "{id:?} has not answered yet, and handles the update as soon as it can: to get the answer, repeat the request with the request id {}",
             update.id
         );
         Fault::new(&catalogue::TIMEOUT, message)

@@ -37,7 +37,7 @@ parameters! {
         app_id: Parameter = "appID",
         /// The id of the instance; by default a new one.
         id: Parameter = "instanceID",
-        /// With `false`, the request fails if an instance that has ended has the id, instead of replacing that instance.
+        /// With `false`, the request fails if an instance that has ended has the id, instead of replacing that instance. That is the default if it is a durable function.
         reuse_id: Parameter<bool> = "reuseId",
         /// A tag by which the instance can be found. Each tag is a parameter with its own `NAME`.
         tags: Tags = "tag.NAME",

@@ -1,11 +1,12 @@
 //! The route that starts an instance. [`super::http::StartWorkflow`] is the same, with the query of release 0.4.
 
 use super::{
+    codes,
     messages::StartedWorkflow,
-    operation::{find, start_once, text},
+    operation::{fault, find, start_once, text},
     parameters::StartParameters,
 };
-use crate::client::Start;
+use crate::{client::Start, read::record};
 use outrigger_server::{
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json},
@@ -46,8 +47,14 @@ async fn start(
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
     let [_, name] = request.path()?;
     let query = request.query();
-    let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
+    let mut start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
     let workflows = find(x.host, query.app_id.get())?;
+    // As in the client libraries, the id of a durable function starts one instance unless the request says otherwise.
+    if query.reuse_id.get().is_none() && !start.id.is_empty() {
+        let earlier = record(workflows.space(), workflows.name(), &start.id).await;
+        let earlier = earlier.map_err(|error| fault(&codes::WORKFLOW_START, &error.into()))?;
+        start.is_unique = earlier.is_some_and(|earlier| earlier.is_function);
+    }
     let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
     Ok(Json(StartedWorkflow { id }))
 }

@@ -148,13 +148,13 @@ fn print(format: OutputFormat, summary: &Summary, source: &Source<'_>) {
     output::text(match (passed, report.findings.is_empty()) {
         (true, true) => "The code agrees with their histories.",
         (true, false) if report.findings.iter().any(|finding| finding.has_failed) => {
-            "The code breaks no open instance. But those failed ones would stall at their retry: if you mean to retry them, put the change behind is_patched."
+            "The code breaks no open instance. But those failed ones would stall at their retry: if you mean to retry them, put the change behind a patch (ctx.patched, or is_patched in Dapr's SDKs)."
         }
         (true, false) => {
             "The code agrees with their histories, apart from some that are stalled already."
         }
         (false, _) => {
-            "Do not deploy this code yet: put the change behind is_patched, or into a new version of the workflow."
+            "Do not deploy this code yet: put the change behind a patch (ctx.patched, or is_patched in Dapr's SDKs), or into a new version of the workflow."
         }
     });
 }

@@ -144,7 +144,14 @@ impl CancelArgs {
             return many.run(Verb::Raise, ids, options, &client_args, context).await;
         };
         let query = Default::default();
-        apply::<CancelWorkflow>(&client_args, context, id, &query, "is being cancelled").await?;
+        let found = look_up(&client_args, context, id).await;
+        let is_suspended = found.is_some_and(|instance| instance.runtime_status == "SUSPENDED");
+        let message = if is_suspended {
+            "is suspended, and will be cancelled when you resume it"
+        } else {
+            "is being cancelled"
+        };
+        apply::<CancelWorkflow>(&client_args, context, id, &query, message).await?;
         Ok(ExitCode::SUCCESS)
     }
 }

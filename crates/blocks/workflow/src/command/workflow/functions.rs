@@ -11,6 +11,10 @@ use outrigger_command::{
 };
 use outrigger_server::http::Operation;
 
+const TIMEOUT_HEADER: &str = "outrigger-timeout-ms";
+/// How much of the command's time the runtime waits for the answer to an update.
+const WAITING_SHARE: f64 = 0.7;
+
 /// Ask a workflow of Outrigger's libraries something, and print its answer.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct QueryArgs {
@@ -62,7 +66,11 @@ impl UpdateArgs {
         let RequestArgs { id, name, runtime, .. } = &self.request;
         let client = runtime.client(context)?;
         let query = OnceQuery { request_id: self.request_id.into(), ..OnceQuery::default() };
-        let call = UpdateWorkflow::call(&client, [COMPONENT, id, name]).query(&query);
+        // The runtime then responds in time, and says that the update still waits.
+        let timeout_ms = runtime.port.timeout.mul_f64(WAITING_SHARE).as_millis().to_string();
+        let call = UpdateWorkflow::call(&client, [COMPONENT, id, name])
+            .query(&query)
+            .header(TIMEOUT_HEADER, &timeout_ms);
         print(&call.content(self.request.input()?).send(&what(id)).await?);
         Ok(())
     }

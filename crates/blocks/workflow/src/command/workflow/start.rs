@@ -31,6 +31,9 @@ pub(super) struct StartArgs {
     /// Fail if an instance that has ended has the id, instead of replacing that instance.
     #[arg(long, requires = "id")]
     no_reuse_id: bool,
+    /// Replace a workflow of Outrigger's libraries that has ended and has the id. Its steps run again.
+    #[arg(long, requires = "id", conflicts_with = "no_reuse_id")]
+    reuse_id: bool,
     /// Send this event to the instance, and start the instance only if it is not running.
     #[arg(long, alias = "signal", value_name = "EVENT", requires = "id")]
     raise: Option<String>,
@@ -49,7 +52,7 @@ pub(super) async fn run(args: StartArgs, context: &Context) -> Result<(), Failur
     let query = StartParameters {
         id: args.id.into(),
         tags: by_name(&args.tags),
-        reuse_id: args.no_reuse_id.then_some(false).into(),
+        reuse_id: (args.reuse_id || args.no_reuse_id).then_some(args.reuse_id).into(),
         ..StartParameters::default()
     };
 
