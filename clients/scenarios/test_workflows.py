@@ -2,8 +2,8 @@
 
 import pytest
 
-from harness import BIG, ODD, together, until
-from workers import WORKERS, on_test_runtime
+from harness import BIG, ODD, send, together, until
+from workers import API, WORKERS, on_test_runtime
 
 
 @pytest.fixture(scope="module", params=list(WORKERS))
@@ -244,3 +244,9 @@ def test_a_terminated_instance_takes_its_running_transaction_with_it(site, it):
     it.steer("release late").until_noted("committing")
     site.control("settle", quiet="200ms")
     assert site.get(it.id) is None
+
+
+def test_a_wait_for_the_result_responds_before_its_client_gives_up(site, it):
+    it.start("racing")
+    path = f"{API}/{it.id}/result"
+    assert send(site.port, "GET", path, None, {"outrigger-timeout-ms": "200"}).status == 204

@@ -28,6 +28,13 @@ use outrigger_server::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// How long the client libraries and the commands wait for a response.
+pub(crate) const TIMEOUT_HEADER: &str = "outrigger-timeout-ms";
+/// How much of that time a request waits for its instance. The rest is for the response.
+const WAITING_SHARE: f64 = 0.9;
+const WAIT_MAX: Duration = Duration::from_hours(24);
 
 routes! {
     /// Sends an event to an instance, and fails if that has ended. The body is its data.
@@ -154,7 +161,7 @@ async fn update(x: &Exchange<'_>, request: Request<'_, UpdateWorkflow>) -> Resul
     workflows.update(&id, &update).await.map_err(refusal)?;
 
     let replied =
-        within(&*x.host.world, just_before(x.deadline, x), workflows.reply_to(&id, &update.id));
+        within(&*x.host.world, just_before_deadline(x), workflows.reply_to(&id, &update.id));
     let reply = replied.await.map_err(|_| {
         let message = format!(
             "{id:?} has not answered yet, and handles the update as soon as it can: to get the answer, repeat the request with the request id {}",
@@ -165,11 +172,13 @@ async fn update(x: &Exchange<'_>, request: Request<'_, UpdateWorkflow>) -> Resul
     content_of(reply.map_err(refusal)?)
 }
 
-/// The end of a wait that must respond before its client gives up at `deadline`.
-fn just_before(deadline: Deadline, x: &Exchange<'_>) -> Deadline {
+/// The end of a wait that must respond before its client gives up.
+fn just_before_deadline(x: &Exchange<'_>) -> Deadline {
     let world = &*x.host.world;
-    let left = deadline.remaining(world.mono());
-    Deadline::after(world, left.saturating_sub(left / 20))
+    let given =
+        x.parts.headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let left = given.map_or_else(|| x.deadline.remaining(world.mono()), Duration::from_millis);
+    Deadline::after(world, left.min(WAIT_MAX).mul_f64(WAITING_SHARE))
 }
 
 async fn query(x: &Exchange<'_>, request: Request<'_, QueryWorkflow>) -> Result<Content, Fault> {
@@ -179,7 +188,7 @@ async fn query(x: &Exchange<'_>, request: Request<'_, QueryWorkflow>) -> Result<
         WorkflowQuery { name: name.into_owned(), input: event_data(request.bytes().await?)? };
     let workflows = holder(find(x.host, app_id.get())?, &id).await?;
     let answered =
-        within(&*x.host.world, just_before(x.deadline, x), Box::pin(workflows.query(&id, query)));
+        within(&*x.host.world, just_before_deadline(x), Box::pin(workflows.query(&id, query)));
     let reply = answered.await.unwrap_or_else(|_| Err(FunctionError::NoWorker(id.to_string())));
     content_of(reply.map_err(refusal)?)
 }
@@ -211,7 +220,7 @@ async fn result(
     let [_, id] = request.path()?;
     let workflows = holder(find(x.host, request.query().app_id.get())?, &id).await?;
     let ended =
-        within(&*x.host.world, just_before(x.deadline, x), workflows.get(&id, Until::Ended, false));
+        within(&*x.host.world, just_before_deadline(x), workflows.get(&id, Until::Ended, false));
     // The wait must not delay the runtime's shutdown.
     let Some(Ok(found)) = workflows.hub().stop.run_until_cancelled(ended).await else {
         return Ok(None);

@@ -34,8 +34,8 @@ impl AwaitedStep {
     }
 }
 
-/// Where a step stands with its workflow.
-enum Standing {
+/// Whether a workflow still wants its step.
+enum Demand {
     /// The instance with this record waits for it.
     Awaited(Box<Instance>),
     /// Its run has ended without waiting for it, so it runs all the same.
@@ -50,12 +50,12 @@ impl Caller {
         self.waits(record, number) && !record.withdrawn.contains(&number)
     }
 
-    async fn standing(&self, snapshot: &dyn Snapshot, number: i32) -> Result<Standing, StoreFault> {
+    async fn demand(&self, snapshot: &dyn Snapshot, number: i32) -> Result<Demand, StoreFault> {
         Ok(match current_record(snapshot, &self.keys()).await? {
-            Some(record) if self.awaits(&record, number) => Standing::Awaited(Box::new(record)),
-            Some(record) if self.waits(&record, number) => Standing::GivenUp,
-            _ if self.wants(snapshot, number).await? => Standing::Unawaited,
-            _ => Standing::GivenUp,
+            Some(record) if self.awaits(&record, number) => Demand::Awaited(Box::new(record)),
+            Some(record) if self.waits(&record, number) => Demand::GivenUp,
+            _ if self.wants(snapshot, number).await? => Demand::Unawaited,
+            _ => Demand::GivenUp,
         })
     }
 }
@@ -74,8 +74,8 @@ impl Workflows {
         };
         let keys = Keys::new(&hub.engine, &step.instance);
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let standing = step.caller(hub).standing(&*snapshot, step.number).await?;
-        let is_wanted = !matches!(standing, Standing::GivenUp);
+        let demand = step.caller(hub).demand(&*snapshot, step.number).await?;
+        let is_wanted = !matches!(demand, Demand::GivenUp);
 
         let stored = memo_in(&*snapshot, &keys.memo(MemoKind::Progress, key)).await?;
         drop(snapshot);
@@ -98,11 +98,11 @@ impl Workflows {
         let keys = caller.keys();
         let is_same_store = space.is_some_and(|space| space.has_same_keys(&hub.vault.stored));
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
-        let record = match caller.standing(&*snapshot, step.number).await? {
-            Standing::GivenUp => return Ok(None),
+        let record = match caller.demand(&*snapshot, step.number).await? {
+            Demand::GivenUp => return Ok(None),
             // The result of a requested step has to pass through its request.
-            Standing::Awaited(record) if is_same_store && step.request_id.is_none() => record,
-            Standing::Awaited(_) | Standing::Unawaited => return Ok(Some(OpenStep::apart())),
+            Demand::Awaited(record) if is_same_store && step.request_id.is_none() => record,
+            Demand::Awaited(_) | Demand::Unawaited => return Ok(Some(OpenStep::apart())),
         };
         drop(snapshot);
 

@@ -30,6 +30,8 @@ use std::{mem::take, sync::Arc, time::Duration};
 
 /// Room for the writes of a usual turn, so that their list need not grow.
 const USUAL_WRITES: usize = 8;
+/// How many of the messages that have arrived during a turn are searched for a result.
+const LATE_MESSAGES_MAX: usize = 1_000;
 
 /// A change of one instance, with the messages that it sends.
 #[derive(Default)]
@@ -48,10 +50,20 @@ pub(super) struct Commit {
     pub(super) is_blind: bool,
     /// Whether the commit is valid only while the inbox has no unread message.
     pub(super) has_read_inbox: bool,
+    /// The steps of a durable function that have failed or are withdrawn. One of them may have committed its result with the app's state
+    /// just now, so the commit is valid only while the inbox has no such result.
+    pub(super) given_up: Vec<i32>,
     /// A message that must still exist, and if given, with this revision.
     pub(super) required: Option<(Bytes, Option<u64>)>,
     /// Whether the inbox keeps a message that is not in memory.
     pub(super) keeps_mark: bool,
+}
+
+impl Commit {
+    /// Whether `event` is the result of a step that this commit [gives up](Commit::given_up).
+    pub(super) fn gives_up(&self, event: &HistoryEvent) -> bool {
+        matches!(&event.event_type, Some(EventType::TaskCompleted(done)) if self.given_up.contains(&done.task_scheduled_id))
+    }
 }
 
 /// Why a commit has not happened.
@@ -270,6 +282,9 @@ impl Runner {
         if has_unread && commit.has_read_inbox {
             return changed();
         }
+        if !commit.given_up.is_empty() && Box::pin(self.has_late_result(&tx, commit)).await? {
+            return changed();
+        }
 
         commit.writes.iter().cloned().for_each(|write| tx.write(write));
         if unmarks && !has_unread {
@@ -283,6 +298,29 @@ impl Runner {
             tx.making_room();
         }
         Ok(has_unread)
+    }
+
+    /// Whether the next messages of the inbox have the result of a step that `commit` gives up.
+    async fn has_late_result(
+        &self,
+        tx: &Tx,
+        commit: &Commit,
+    ) -> Result<bool, TransactError<Failure>> {
+        // Behind a backlog, the turn would never get to that result, however often it ran.
+        if self.inbox.has_backlog {
+            return Ok(false);
+        }
+        let unread = INBOX.range_after(&self.keys.pair(), self.inbox.seen);
+        let run = self.record().map_or("", |record| &record.run);
+        for row in tx.scan(&unread, LATE_MESSAGES_MAX, Direction::Forward).await?.entries {
+            let message = INBOX.decode(row.value.bytes)?;
+            if message.run == run
+                && decoded(&message.event).is_ok_and(|event| commit.gives_up(&event))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Wakes this instance and `others` once a commit with an unknown outcome can no longer happen.

@@ -94,6 +94,11 @@ pub(super) async fn ask_each(
 
         outcome = match (refusal, outcome) {
             (None, _) => return Ok(Outcome::Response(responder, response)),
+            // The worker that has the function knows better what is wrong with it.
+            (
+                Some(Refusal::Stall(StalledReason::VersionNotAvailable, _)),
+                stalled @ Outcome::Stalled(..),
+            ) if record.is_function => stalled,
             (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
             (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
             (Some(Refusal::Unknown), _) => Outcome::Unknown(response),
@@ -139,7 +144,7 @@ async fn judge_sdk(
     };
     let last_worker = LastWorker::of(record, sent.worker);
     // While an app moves from an SDK to our library, both may have a workflow of this name.
-    let mut refusal = if record.is_function && !record.is_new {
+    let mut refusal = if record.is_function {
         Some(refusal::of_unknown(record))
     } else {
         refusal::of_turn(record, &response, last_worker)

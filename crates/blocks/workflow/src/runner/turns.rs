@@ -3,11 +3,12 @@
 use super::{
     commit::Commit,
     dispatch::{Outcome, ask_each, stalled},
+    loaded::NewEvent,
     state::{Next, Runner},
 };
 use crate::{
     error::WorkflowError,
-    events::{decoded, time_of, turn_started},
+    events::{activity_of, decoded, time_of, turn_started},
     record::{Instance, PendingTimer, START_TIMER, TURN},
     turn::{Turn, conclude},
     workers::{
@@ -155,8 +156,15 @@ impl Runner {
         events.extend(start.iter().cloned());
 
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
+        // A function gets the results of its steps before all else. They may have committed state, so nothing must win a race against them.
+        let is_function = record.is_function;
+        let is_result = |event: &HistoryEvent| {
+            is_function && matches!(event.event_type, Some(EventType::TaskCompleted(_)))
+        };
+        let arrived = self.inbox.events.iter().chain(results);
+        let first = arrived.clone().filter(|new| is_result(&new.event));
         let mut new = Vec::new();
-        for event in self.inbox.events.iter().chain(results) {
+        for event in first.chain(arrived.filter(|new| !is_result(&new.event))) {
             if event.is_for(&self.keys.engine, &record) && record.apply_event(&event.event) {
                 new.push(&event.event);
             }
@@ -168,14 +176,6 @@ impl Runner {
         let is_signal = |event: &HistoryEvent| {
             takes_signals && matches!(event.event_type, Some(EventType::EventRaised(_)))
         };
-        // A function gets the results of its steps before all else. They may have committed state, so nothing must win a race against them.
-        let is_function = record.is_function;
-        let is_result = |event: &HistoryEvent| {
-            is_function && matches!(event.event_type, Some(EventType::TaskCompleted(_)))
-        };
-        if is_function {
-            new.sort_by_key(|event| !is_result(event));
-        }
         let time = |event: &HistoryEvent| {
             if is_signal(event) || is_result(event) { 0 } else { time(event) }
         };
@@ -248,15 +248,18 @@ impl Runner {
         // In a block, so that the future needs no room for the turn and its commit.
         let (rows, saving) = {
             let mut commit = self.consume(consumed_events);
-            // A step that fails or is withdrawn may have committed its result with the app's state just now. That result counts.
-            let withdraws_step = withdrawn.iter().any(|number| record.activities.contains(number));
-            commit.has_read_inbox =
-                record.is_function && (withdraws_step || events.iter().any(is_failure_of_step));
+            if record.is_function {
+                let failed =
+                    events.iter().filter(|event| is_failure_of_step(event)).filter_map(activity_of);
+                let abandoned =
+                    withdrawn.iter().copied().filter(|number| record.activities.contains(number));
+                commit.given_up = failed.chain(abandoned).collect();
+            }
             let mut turn = self.with_context(|context| {
                 conclude(context, record.clone(), take(events), response, &withdrawn)
             });
             turn.cleared.extend(fired);
-            if self.overlooks_signals(&turn, &mut commit) {
+            if self.overlooks_events(&turn, &mut commit) {
                 return Ok(());
             }
             (commit.rows.clone(), self.save(turn, &encoded, commit))
@@ -309,11 +312,14 @@ impl Runner {
         self.hold(stored, Some(stall)).await
     }
 
-    /// Keeps an instance that takes signals from ending with events in its inbox. Returns whether some have been read during `turn`,
-    /// which is then run again. `commit` fails on any others.
-    fn overlooks_signals(&mut self, turn: &Turn, commit: &mut Commit) -> bool {
+    /// Keeps an instance that takes signals from ending with events in its inbox, and a function from giving up a step that has a result
+    /// there. Returns whether such events have been read during `turn`, which is then run again. `commit` fails on any others.
+    fn overlooks_events(&mut self, turn: &Turn, commit: &mut Commit) -> bool {
         commit.has_read_inbox |= turn.record.takes_signals && turn.record.has_ended();
-        let has_events = commit.has_read_inbox && !self.inbox.events.is_empty();
+        let run = self.record().map_or("", |record| &record.run);
+        let is_overlooked =
+            |new: &NewEvent| commit.has_read_inbox || new.run == run && commit.gives_up(&new.event);
+        let has_events = self.inbox.events.iter().any(is_overlooked);
         if has_events {
             self.invalidate();
             self.retries = true;

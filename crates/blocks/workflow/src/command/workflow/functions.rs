@@ -1,7 +1,7 @@
 //! `outrigger workflow query` and `update`, which print what the code of an instance answers.
 
 use super::conventions::{COMPONENT, what};
-use crate::api::functions::{OnceQuery, QueryWorkflow, UpdateWorkflow};
+use crate::api::functions::{OnceQuery, QueryWorkflow, TIMEOUT_HEADER, UpdateWorkflow};
 use bytes::Bytes;
 use outrigger_command::{
     Context,
@@ -11,9 +11,8 @@ use outrigger_command::{
 };
 use outrigger_server::http::Operation;
 
-const TIMEOUT_HEADER: &str = "outrigger-timeout-ms";
-/// How much of the command's time the runtime waits for the answer to an update.
-const WAITING_SHARE: f64 = 0.7;
+/// How much of the command's time is left to an update, after finding the runtime.
+const WAITING_SHARE: f64 = 0.8;
 
 /// Ask a workflow of Outrigger's libraries something, and print its answer.
 #[derive(Clone, Debug, clap::Args)]
