@@ -177,7 +177,7 @@ impl Cluster {
         self.roster.announce().await
     }
 
-    /// Says how many voters the cluster is meant to have. With five, this node asks for [`Command::Promote`] as soon as there
+    /// Says how many voters the cluster is meant to have. With five, this node asks for a promotion as soon as there
     /// are enough members. No voter is ever removed for it.
     pub fn want_voters(&self, count: usize) {
         self.roster.want_voters(count);

@@ -18,9 +18,9 @@ pub(crate) struct Memo {
 pub(crate) enum MemoKind {
     /// The signal with this id has been accepted.
     Signal = 1,
-    /// The update with this id has been accepted. Later the memo has its [`Reply`].
+    /// The update with this id has been accepted. Later the memo has its reply.
     Update = 2,
-    /// The [`Reply`] to the forwarded query with this id.
+    /// The reply to the forwarded query with this id.
     Answer = 3,
     /// The progress that the step with this idempotency key has reported.
     Progress = 4,

@@ -21,7 +21,7 @@
 //! | `0x060f` | engine, instance, stamp | [`Withheld`]: a request of the instance that waits with it for an operator |
 //! | `0x0610` | app, process | [`Policy`]: the access policy of a process of the app |
 //! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
-//! | `0x0612` | engine, instance, kind, id | [`Memo`]: what a durable function remembers outside its history; the row expires |
+//! | `0x0612` | engine, instance, kind, id | `Memo`: what a durable function remembers outside its history; the row expires |
 //! | `0x0613` | engine, id | [`ForwardedQuery`]: a query of a process that has no worker; the row expires |
 //! | `0x0620` | engine, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
 //! | `0x0621` | engine, time of the failure, instance | `Failed`: a recent failure; the row expires |

@@ -42,7 +42,7 @@ pub trait Block: Sync {
     /// Lists the block's parts.
     fn describe(&self) -> Description;
 
-    /// Lists the [roles](crate::roles) that the block implements.
+    /// Lists the [roles] that the block implements.
     fn roles(&self) -> Roles;
 }
 
