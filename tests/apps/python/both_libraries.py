@@ -15,8 +15,10 @@ APP = "shop"
 WAIT_SECONDS = 60
 
 sdk = wf.WorkflowRuntime()
+loser_has_begun = threading.Event()
 race_is_over = threading.Event()
 loser_has_returned = threading.Event()
+give_up = outrigger.Signal("give_up")
 record = Update[str, str]("record")
 
 
@@ -56,6 +58,7 @@ def save(text: str, tx: Transaction) -> str:
 
 @outrigger.step
 def debit(tx: Transaction) -> None:
+    loser_has_begun.set()
     race_is_over.wait()
     tx.put("debited", True)
     loser_has_returned.set()
@@ -79,7 +82,7 @@ async def parent(ctx: Context) -> None:
 
 @outrigger.workflow
 async def impatient(ctx: Context) -> int:
-    winner, _ = await ctx.race(ctx.step(debit), ctx.sleep(0.2))
+    winner, _ = await ctx.race(ctx.step(debit), ctx.wait(give_up))
     return winner
 
 
@@ -124,7 +127,10 @@ async def main(client: AsyncClient) -> None:
     await fails(family.result(timeout=WAIT_SECONDS), None)
     assert [(await one.status()).status for one in (family, child)] == ["TERMINATED"] * 2
 
-    assert await (await workflows.start(impatient)).result(timeout=WAIT_SECONDS) == 1
+    race = await workflows.start(impatient)
+    assert await asyncio.to_thread(loser_has_begun.wait, WAIT_SECONDS)
+    await race.signal(give_up)
+    assert await race.result(timeout=WAIT_SECONDS) == 1
     race_is_over.set()
 
 
