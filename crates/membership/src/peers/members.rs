@@ -141,6 +141,8 @@ impl Members {
                 () = retry => {}
             }
             result = tokio::select! {
+                // Its own withdrawal wakes a process that stops, and it must not announce itself again.
+                biased;
                 () = stop.cancelled() => return,
                 result = self.reconcile() => result,
             };
