@@ -59,6 +59,7 @@ mod fallback;
 mod fault_injection;
 mod grpc_error;
 mod grpc_wire;
+pub mod http1_wire;
 mod http_client;
 pub mod identity;
 mod invoke;

@@ -37,10 +37,7 @@ pub fn serve_browsers(
     listener: Listener,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let answer = move |request: Request<Incoming>| {
-        let answer = Arc::clone(&answer);
-        announcing_close(request, move |request| answer(request))
-    };
+    let answer = move |request: Request<Incoming>| announcing_close(request, &*answer);
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), Duration::from_secs(1), LIMITS);
         let serve = |socket, permit| {

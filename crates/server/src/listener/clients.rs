@@ -1,22 +1,20 @@
 //! The listener of a gateway: clients that nobody vouches for, perhaps over TLS, whose connections may be upgraded.
 
 use super::{
-    Listener, Server, ShutdownSignal, Socket, builder, client,
-    connection::{Limits, service},
-    early_response::announcing_close,
+    Listener, Server, Socket, builder, client,
+    connection::Limits,
     hosts::HANDSHAKE_WITHIN,
-    proxy_protocol, serve_until_end,
-    timeouts::{InFlight, RequestCount, TimeoutStream},
+    proxy_protocol,
+    timeouts::{InFlight, RequestCount},
 };
 use crate::{Host, rare_headers::RareHeaders};
 use http::{HeaderValue, Request, Response, header::UPGRADE};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
-use hyper_util::{rt::TokioIo, server::graceful::GracefulConnection};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use outrigger_calls::{Body, body};
-use outrigger_kernel::{BoxFuture, Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, within};
 use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{
-    fmt::Display,
     io,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
@@ -90,16 +88,6 @@ impl Upgrading {
     }
 }
 
-/// Boxed, since the compiler cannot tell that a future which holds the library's connection may be sent.
-fn serving(
-    connection: impl GracefulConnection<Error: Display> + Send + 'static,
-    world: Arc<dyn World>,
-    shutdown: Arc<ShutdownSignal>,
-) -> BoxFuture<'static, ()> {
-    let connection = Box::pin(connection);
-    Box::pin(async move { serve_until_end(connection, &*world, &shutdown).await })
-}
-
 /// What precedes HTTP on a connection: the PROXY protocol and TLS.
 async fn handshake(
     mut socket: Socket,
@@ -150,13 +138,13 @@ pub fn serve_clients(
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buf_size(STREAM_UNSENT_BYTES);
 
-    let builder = Arc::new(builder);
+    let web = server.web_server(builder);
     Box::pin(async move {
         let serve = |socket, permit| {
             let world = Arc::clone(&world);
             let shutdown = Arc::clone(&server.shutdown);
             let requests = Arc::clone(&requests);
-            let builder = Arc::clone(&builder);
+            let web = Arc::clone(&web);
             let open = server.open.clone();
             let cut = shutdown.cut.clone();
             async move {
@@ -174,8 +162,7 @@ pub fn serve_clients(
                 let client = Arc::new(client);
                 let count = Arc::<RequestCount>::default();
                 let counted = Arc::clone(&count);
-                let stream = TimeoutStream::new(stream, Arc::clone(&count), Arc::clone(&world));
-                let answer = move |mut request: Request<Incoming>| {
+                let answer = move |mut request: Request<Body>| {
                     if request.headers().has_rare(&UPGRADE) {
                         let held = Arc::new((counted.begin(), Arc::clone(&client), open.token()));
                         let connection = hyper::upgrade::on(&mut request);
@@ -185,19 +172,9 @@ pub fn serve_clients(
                             held,
                         });
                     }
-                    let requests = Arc::clone(&requests);
-                    let client = Arc::clone(&client);
-                    announcing_close(request, move |request| requests.answer(client, request))
+                    Arc::clone(&requests).answer(Arc::clone(&client), request)
                 };
-
-                let served = {
-                    let made = builder.serve_connection_with_upgrades(
-                        TokioIo::new(stream),
-                        service(count, answer),
-                    );
-                    serving(made.into_owned(), world, shutdown)
-                };
-                served.await;
+                Box::pin(web.serve(stream, count, Box::new(answer))).await;
             }
         };
         server

@@ -26,7 +26,7 @@ use std::{
     fmt,
     future::{Future, poll_fn},
     pin::{Pin, pin},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -169,29 +169,48 @@ pub(super) async fn serve_until_end<C>(
 ) where
     C: GracefulConnection<Error: fmt::Display>,
 {
-    let mut drain = pin!(shutdown.drain.cancelled());
-    let mut cut = pin!(shutdown.cut.cancelled());
-    let mut is_registered = false;
+    let mut was_polled = false;
     let mut is_draining = false;
     let waker = DeferredWaker::default();
     let mut streams = Streams::new(world);
-    let ended = poll_fn(|cx| {
-        // The tokens need to be polled only once before shutdown begins: this task's waker stays the same.
-        if !is_registered || shutdown.begun.load(Ordering::Acquire) {
-            is_registered = true;
-            if !is_draining && drain.as_mut().poll(cx).is_ready() {
+    let serving = poll_fn(|cx| {
+        if !is_draining && shutdown.has_begun() {
+            if was_polled {
                 is_draining = true;
                 connection.as_mut().graceful_shutdown();
-            }
-            if cut.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Ok(()));
+            } else {
+                // hyper would close a new connection without reading the request that has arrived on it.
+                cx.waker().wake_by_ref();
             }
         }
+        was_polled = true;
         waker.poll(cx, |cx| streams.poll(cx, |cx| connection.as_mut().poll(cx)))
     });
-    if let Err(error) = ended.await {
+    if let Some(Err(error)) = until_cut(shutdown, pin!(serving)).await {
         tracing::debug!(%error, "a connection ended early");
     }
+}
+
+/// Runs `work` until the time to drain is over. It is polled when the drain begins, so that it can look at the signal.
+pub(super) async fn until_cut<F: Future>(
+    shutdown: &ShutdownSignal,
+    mut work: Pin<&mut F>,
+) -> Option<F::Output> {
+    let mut drain = pin!(shutdown.drain.cancelled());
+    let mut cut = pin!(shutdown.cut.cancelled());
+    let mut is_registered = false;
+    poll_fn(|cx| {
+        // The tokens need to be polled only once before shutdown begins: this task's waker stays the same.
+        if !is_registered || shutdown.has_begun() {
+            is_registered = true;
+            let _has_begun = drain.as_mut().poll(cx);
+            if cut.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(None);
+            }
+        }
+        work.as_mut().poll(cx).map(Some)
+    })
+    .await
 }
 
 /// A response body that keeps its request counted as in flight until it is sent.

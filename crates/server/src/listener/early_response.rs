@@ -3,6 +3,7 @@
 //! hyper closes such a connection, but decides so only after it has written the response's head. A client whose upload fitted
 //! into the buffers on the way would reuse the connection, and lose its next request.
 
+use super::fast_path::Handler;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
@@ -23,14 +24,10 @@ use std::{
 const SKIPPED_BYTES_MAX: u64 = 4 * 1024;
 
 /// Answers `request` with `handler`, and adds `Connection: close` to an early response.
-pub(super) fn announcing_close<H, F, B>(
+pub(super) fn announcing_close(
     request: Request<Incoming>,
-    handler: H,
-) -> impl Future<Output = Response<B>> + use<H, F, B>
-where
-    H: FnOnce(Request<Body>) -> F,
-    F: Future<Output = Response<B>>,
-{
+    handler: &Handler,
+) -> impl Future<Output = Response<Body>> + use<> {
     let length = request.size_hint().exact();
     let is_small = length.is_some_and(|bytes| bytes <= SKIPPED_BYTES_MAX);
     let is_watched = request.version() == Version::HTTP_11 && !is_small;

@@ -1,7 +1,7 @@
 //! Listeners, the accept loop, and graceful shutdown of connections.
 //!
 //! hyper handles the protocols: HTTP/1.1 and HTTP/2 (without TLS) on one port, told apart by the first bytes. This
-//! module adds the connection limit, the [`timeouts`], and shutdown.
+//! module adds a [`fast_path`] for plain requests, the connection limit, the [`timeouts`], and shutdown.
 //!
 //! Shutdown is graceful: no new connections are accepted; every open one finishes its requests and tells its client;
 //! after [`crate::Settings::drain`] the remaining ones are closed. [`serve_http`] and [`serve_grpc`] return when that
@@ -16,6 +16,7 @@ mod clients;
 mod connection;
 mod direct;
 mod early_response;
+mod fast_path;
 mod hosts;
 mod peers;
 mod proxy_protocol;
@@ -25,13 +26,15 @@ mod scrape;
 mod streams;
 mod timeouts;
 mod unread_response;
+mod web;
 
 use crate::{
     Surface,
     host::Host,
     pipeline::{grpc::GrpcRouter, http::handle_from},
 };
-use connection::{Limits, builder, connection, serve_until_end};
+use connection::{Builder, Limits, builder, connection, serve_until_end};
+use fast_path::Handler;
 use hyper::{Request, body::Incoming};
 use hyper_util::server::graceful::GracefulConnection;
 use outrigger_command::supervise::is_short_of_open_files;
@@ -54,6 +57,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
+use web::WebServer;
 
 pub use browsers::{BrowserRequests, serve_browsers};
 pub use clients::{Client, ClientRequests, Upgrading, serve_clients};
@@ -130,22 +134,14 @@ pub fn serve_http(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let limits = Limits::of(&host);
-    let world = Arc::clone(&host.world);
-    let drain = host.settings.drain;
-    let builder = builder(&world, limits);
-    let server = Server::new(Arc::clone(&world), drain, limits);
-    let connect = move |socket: Socket| {
+    let server = Server::new(Arc::clone(&host.world), host.settings.drain, limits);
+    let builder = builder(&host.world, limits);
+    let handler_for = move |socket: &Socket| -> Box<Handler> {
         let host = Arc::clone(&host);
-        let client = client(&socket);
-        let answer = move |request: Request<Incoming>| {
-            let host = Arc::clone(&host);
-            early_response::announcing_close(request, move |request| {
-                handle_from(client, host, surface, request)
-            })
-        };
-        connection(&builder, &world, socket, answer)
+        let client = client(socket);
+        Box::new(move |request| handle_from(client, Arc::clone(&host), surface, request))
     };
-    Box::pin(server.serve(listener, stop, "http connection", connect))
+    Box::pin(server.serve_web(builder, listener, stop, "http connection", handler_for))
 }
 
 /// Serves the gRPC API of `host`, and the proxy to other apps, until `stop`, then drains.
@@ -197,11 +193,43 @@ struct ShutdownSignal {
     cut: CancellationToken,
 }
 
+impl ShutdownSignal {
+    fn has_begun(&self) -> bool {
+        self.begun.load(Ordering::Acquire)
+    }
+}
+
 impl Server {
     fn new(world: Arc<dyn World>, drain: Duration, limits: Limits) -> Self {
         let permits = limits.connections.clamp(1, Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(permits));
         Self { world, drain, permits, open: TaskTracker::new(), shutdown: Arc::default() }
+    }
+
+    fn web_server(&self, builder: Builder) -> Arc<WebServer> {
+        let world = Arc::clone(&self.world);
+        Arc::new(WebServer { builder, world, shutdown: Arc::clone(&self.shutdown) })
+    }
+
+    /// Serves HTTP/1.1 and HTTP/2 without TLS until `stop`, then drains.
+    async fn serve_web(
+        self,
+        builder: Builder,
+        listener: Listener,
+        stop: CancellationToken,
+        name: &'static str,
+        handler_for: impl Fn(&Socket) -> Box<Handler>,
+    ) {
+        let web = self.web_server(builder);
+        let serve = |socket, permit| {
+            let handler = handler_for(&socket);
+            let web = Arc::clone(&web);
+            async move {
+                let _permit = permit;
+                web.serve(socket, Arc::default(), handler).await;
+            }
+        };
+        self.accept(listener, stop, Arc::clone(&self.permits), name, serve).await;
     }
 
     /// Serves the connection that `connect` makes of each socket until `stop`, then drains.

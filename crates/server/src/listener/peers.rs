@@ -6,9 +6,10 @@
 
 use super::{
     Listener, Server, Socket, builder,
-    connection::{Limits, connection, service},
+    connection::{Limits, connection},
     early_response::announcing_close,
-    timeouts::{RequestCount, TimeoutStream},
+    fast_path::Handler,
+    timeouts::TimeoutStream,
 };
 use crate::names;
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -47,27 +48,18 @@ pub fn serve_peers(
 ) -> BoxFuture<'static, ()> {
     let builder = builder(&world, LIMITS);
     let server = Server::new(Arc::clone(&world), drain, LIMITS);
-    let handler_world = Arc::clone(&world);
-    let answer = move |request: Request<Incoming>| {
-        let relay = Arc::clone(&relay);
+    let handler_for = move |_: &Socket| -> Box<Handler> {
+        let relayed = relaying(Arc::clone(&relay));
         let upgrades = Arc::clone(&upgrades);
-        let world = Arc::clone(&handler_world);
-        // Boxed: hyper keeps the room for this future for as long as the connection is open.
-        Box::pin(async move {
-            match Relay::is_peer_request(request.headers()) {
-                true => announcing_close(request, |request| relay.answer(request)).await,
-                false => upgrade(&upgrades, &*world, request),
+        let world = Arc::clone(&world);
+        Box::new(move |request| {
+            if Relay::is_peer_request(request.headers()) {
+                return relayed(request);
             }
+            Box::pin(std::future::ready(upgrade(&upgrades, &*world, request)))
         })
     };
-
-    let connect = move |socket| {
-        let requests = Arc::<RequestCount>::default();
-        let stream = TimeoutStream::new(socket, Arc::clone(&requests), Arc::clone(&world));
-        let service = service(requests, answer.clone());
-        builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned()
-    };
-    Box::pin(server.serve(listener, stop, "peer connection", connect))
+    Box::pin(server.serve_web(builder, listener, stop, "peer connection", handler_for))
 }
 
 /// Serves the calls that the store relays from a host that is bound to `namespace`. That host gets no upgrades.
@@ -78,14 +70,21 @@ pub fn serve_guest(
     stream: UnixStream,
 ) -> BoxFuture<'static, ()> {
     let proven = ProvenNamespace(namespace.into());
+    let handler = relaying(relay);
     let answer = move |mut request: Request<Incoming>| {
         prove_namespace(&mut request, &proven);
-        let relay = Arc::clone(&relay);
-        Box::pin(async move { announcing_close(request, |request| relay.answer(request)).await })
+        announcing_close(request, &handler)
     };
     let socket: Socket = Either::Right(stream);
     let served = connection(&builder(world, LIMITS), world, socket, answer);
     Box::pin(async { drop(served.await) })
+}
+
+fn relaying(relay: Arc<Relay>) -> Box<Handler> {
+    Box::new(move |request| {
+        let relay = Arc::clone(&relay);
+        Box::pin(async move { relay.answer(request).await })
+    })
 }
 
 /// Attaches what the certificate of the sender proves, and lets the app see no other namespace of the caller.
@@ -100,11 +99,7 @@ pub(super) fn prove_namespace(request: &mut Request<Incoming>, proven: &ProvenNa
 }
 
 /// Handles a request that is not a call: a protocol upgrade, or else an error.
-fn upgrade(
-    upgrades: &Upgrades,
-    world: &dyn World,
-    mut request: Request<Incoming>,
-) -> Response<Body> {
+fn upgrade(upgrades: &Upgrades, world: &dyn World, mut request: Request<Body>) -> Response<Body> {
     let protocol = request.headers().get(header::UPGRADE).cloned();
     let protocol_name = protocol.as_ref().and_then(|protocol| protocol.to_str().ok());
     let serve = match protocol_name

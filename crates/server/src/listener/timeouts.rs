@@ -12,6 +12,7 @@
 //! read and discarded for a while (a lingering close, RFC 9112 section 9.6).
 
 use super::refused_head::replace_bare_error;
+use bytes::Bytes;
 use outrigger_calls::{LazyTimer, poll_read_in_budget};
 use outrigger_kernel::{Mono, World};
 use std::{
@@ -100,6 +101,8 @@ impl Drop for InFlight {
 /// A socket with timeouts.
 pub(super) struct TimeoutStream<S> {
     socket: S,
+    /// What has been read, and is to be read again.
+    unread: Bytes,
     requests: Arc<RequestCount>,
     world: Arc<dyn World>,
     /// How many requests had begun at the last check.
@@ -133,6 +136,7 @@ impl<S> TimeoutStream<S> {
         let now = world.mono();
         Self {
             socket,
+            unread: Bytes::new(),
             requests,
             world,
             begun: 0,
@@ -156,6 +160,16 @@ impl<S> TimeoutStream<S> {
     /// The socket alone, for a protocol with timeouts of its own.
     pub(super) fn into_inner(self) -> S {
         self.socket
+    }
+
+    /// Puts back the start of a request, for the next reader.
+    pub(super) fn unread(&mut self, bytes: Bytes) {
+        let now = self.world.mono();
+        // Bytes that came during the last request did not count as the start of a head.
+        if !self.is_serving(now) {
+            self.head_since.get_or_insert(now);
+        }
+        self.unread = bytes;
     }
 
     fn received(&mut self, bytes: &[u8]) {
@@ -299,6 +313,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if !this.unread.is_empty() {
+            let count = this.unread.len().min(buffer.remaining());
+            buffer.put_slice(&this.unread.split_to(count));
+            return Poll::Ready(Ok(()));
+        }
         if this.gone_at.is_some() {
             return if this.is_gone(cx) { Poll::Ready(Ok(())) } else { Poll::Pending };
         }

@@ -18,7 +18,7 @@ use crate::{
     middleware::Pipeline,
     rare_headers::RareHeaders,
     reply::{ErrorCode, Reply, Whole, reply},
-    request::{Query, clean, shown_path},
+    request::{Query, clean},
     telemetry::{
         metrics::Served,
         trace::{Started, Trace},
@@ -156,7 +156,7 @@ fn record(
         response_bytes: reply.body().size_hint().exact(),
         took,
     };
-    host.metrics.http_served(&served, &shown_path(cleaned));
+    host.metrics.http_served(&served, cleaned);
     if let Some(code) = code {
         host.metrics.failed(matched.api, code);
     }

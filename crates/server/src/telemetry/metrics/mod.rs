@@ -335,7 +335,7 @@ impl AppMetrics {
         }
     }
 
-    /// Records a request. `raw_path` is its path as received.
+    /// Records a request. `raw_path` is its own path, and not that of its route.
     pub(crate) fn http_served(&self, served: &Served<'_>, raw_path: &str) {
         let method = verb(served.method);
         let status = served.status.as_u16();
@@ -361,7 +361,7 @@ impl AppMetrics {
         };
         if let Some(labels) = &*self.config.http.load() {
             let method = if labels.has_methods { method } else { "" };
-            return record(&make(method.into(), labels.path(served.path, raw_path)));
+            return record(&make(method.into(), labels.path(served.path, &shown_path(raw_path))));
         }
         let key = (static_str_id(method), static_str_id(served.path), status);
         self.tables.http.with(key, || make(method.into(), served.path.into()), record);
