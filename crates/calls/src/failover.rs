@@ -1,15 +1,17 @@
 //! Sends a request to one instance of a target, and to the next if that one has certainly received nothing of it.
 
 use crate::{
-    Body, CallError, Instances, Timeouts,
+    Body, CallError, Instances, RareHeaders, Timeouts,
     balancing::Preferred,
     directory::{Requirements, Try},
     http_client::{Outgoing, Upload},
-    marks::{SESSION, SessionInstance},
+    marks::{self, SessionInstance},
 };
-use http::Response;
+use http::{HeaderName, Response};
 use outrigger_kernel::World;
 use std::sync::Arc;
+
+static SESSION: HeaderName = marks::SESSION;
 
 /// The extension of a request that is not the first attempt of its call.
 #[derive(Clone)]
@@ -26,7 +28,7 @@ pub(crate) async fn any_instance(
         Some(Retried) => Try::Retry,
         None => Try::First,
     };
-    let has_session = request.head.headers.contains_key(SESSION);
+    let has_session = request.head.headers.has_rare(&SESSION);
     let mut tried = Vec::new();
     let required = Requirements::of_call(&request.head.headers, instances, None, attempt);
     loop {

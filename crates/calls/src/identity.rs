@@ -2,7 +2,7 @@
 //!
 //! Sagas write it. The caller's runtime chooses a version by it, and the callee's runtime checks keys and counts outcomes by it.
 
-use crate::{WorkKind, marks};
+use crate::{RareHeaders, WorkKind, marks};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use outrigger_kernel::Wall;
 use outrigger_resilience::{header, rollout::Split, sticky_key};
@@ -85,7 +85,7 @@ impl<'a> RequestIdentity<'a> {
 
     fn key(self) -> Option<&'a [u8]> {
         static NAME: HeaderName = HeaderName::from_static(KEY);
-        self.0.get(&NAME).map(HeaderValue::as_bytes).filter(|key| !key.is_empty())
+        self.0.get_rare(&NAME).map(HeaderValue::as_bytes).filter(|key| !key.is_empty())
     }
 
     fn attempt(self) -> u64 {

@@ -33,6 +33,7 @@
 //! | `access.rs`, `path.rs` | the access list of an app, and the form of a path that it checks |
 //! | `identity.rs` | which request a call is, and which attempt |
 //! | `url_login.rs` | the user and password in a URL: sent as a header, and kept out of messages |
+//! | `rare_headers.rs` | [`RareHeaders`]: cheap look-ups of headers that most requests do not have |
 //! | `marks.rs` | the headers of calls from a gateway, of sessions, versions and upgrades |
 //!
 //! The invariant: the path that the access list checked is the path that is sent, and a request that may have reached
@@ -70,6 +71,7 @@ mod outbound;
 mod outcome;
 mod path;
 mod peers;
+mod rare_headers;
 mod relay;
 mod response_cache;
 mod service_url;
@@ -112,6 +114,7 @@ pub use opaque::Opaque;
 pub use outbound::{NoProxy, OutboundClient, OutboundSettings, Redirects};
 pub use path::{BadPath, CanonicalPath, PATH_BYTES_MAX};
 pub use peers::{AppDescription, DirectRoute, PeerAddress, PeerApp, PeerCredentials, RouteClosed};
+pub use rare_headers::RareHeaders;
 pub use relay::{PeerIdentity, Relay};
 pub use response_cache::{HttpCache, HttpCacheSettings};
 pub use service_url::ServiceUrl;

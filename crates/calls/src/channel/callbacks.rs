@@ -1,8 +1,10 @@
 //! Keeps the clients of a gateway away from the paths at which the runtime calls its app.
 
 use super::AppChannel;
-use crate::{Body, CallError, body, marks};
-use http::{Response, request::Parts};
+use crate::{Body, CallError, RareHeaders, body, marks};
+use http::{HeaderName, Response, request::Parts};
+
+static GATEWAY: HeaderName = marks::GATEWAY;
 
 /// Tells whether the runtime itself calls the app at a path; `None` while it does not know.
 pub type CallbackTest = Box<dyn Fn(&str) -> Option<bool> + Send + Sync>;
@@ -26,7 +28,7 @@ impl AppChannel {
         head: &Parts,
     ) -> Result<Option<Response<Body>>, CallError> {
         let Some(test) = self.is_callback.get() else { return Ok(None) };
-        if !head.headers.contains_key(marks::GATEWAY) {
+        if !head.headers.has_rare(&GATEWAY) {
             return Ok(None);
         }
         let is_callback =

@@ -25,9 +25,9 @@ pub use settings::ChannelSettings;
 pub use watched::ABANDONED_AFTER;
 
 use crate::{
-    AccessList, AppProtocol, Body, CallError, Caller, ClientTls, Phase, Timeouts, body,
+    AccessList, AppProtocol, Body, CallError, Caller, ClientTls, Phase, RareHeaders, Timeouts, body,
     call_info::CallInfo,
-    grpc_wire::GRPC_STATUS,
+    grpc_wire,
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
@@ -58,8 +58,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use unanswered::{Unanswered, UnansweredHook};
 use watched::Watched;
 
-/// Parsed once, since every call looks for it.
-static TRACE: http::HeaderName = http::HeaderName::from_static(header::TRACE);
+// Every call looks for these, and each use of a constant would build and drop a copy.
+static TRACE: HeaderName = HeaderName::from_static(header::TRACE);
+static UPGRADE: HeaderName = marks::UPGRADE;
+static GRPC_STATUS: HeaderName = grpc_wire::GRPC_STATUS;
 
 /// Where an app listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -581,7 +583,7 @@ impl AppChannel {
             self.sets_hook_header.store(true, Ordering::Relaxed);
             (hook.run)(&mut response);
         }
-        if response.status().is_server_error() || response.headers().contains_key(GRPC_STATUS) {
+        if response.status().is_server_error() || response.headers().has_rare(&GRPC_STATUS) {
             self.no_retry.mark(trace.as_ref(), &mut response, &*self.world);
         }
         Ok(response)
@@ -596,7 +598,7 @@ impl AppChannel {
 
     /// The response hook, if `response` has its header.
     fn hook_for(&self, response: &Response<Body>) -> Option<&ResponseHook> {
-        self.response_hook.get().filter(|hook| response.headers().contains_key(&hook.header))
+        self.response_hook.get().filter(|hook| response.headers().has_rare(&hook.header))
     }
 
     pub(crate) async fn exchange(
@@ -626,7 +628,7 @@ impl AppChannel {
 
         let Some(peer) = &self.peer else {
             let result = if request.head.method == http::Method::GET
-                && request.head.headers.contains_key(marks::UPGRADE)
+                && request.head.headers.has_rare(&UPGRADE)
             {
                 pool.upgrade(request, timeouts, permit).await
             } else {

@@ -1,9 +1,11 @@
 //! Which instances may take a call: by the capabilities that it needs, its session, and the rollout of the app.
 
-use crate::{AppChannel, marks::REQUIREMENTS};
-use http::{HeaderMap, HeaderValue};
+use crate::{AppChannel, RareHeaders, marks};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_resilience::rollout::Split;
 use std::{collections::BTreeSet, sync::Arc};
+
+static REQUIREMENTS: HeaderName = marks::REQUIREMENTS;
 
 /// What a call requires of its callee; nothing, for most calls. An instance can report single
 /// capabilities as not ready; any other capability counts as ready.
@@ -38,7 +40,10 @@ impl Requirements {
 
     /// The requirements of a call with these headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        Self { capabilities: headers.get_all(REQUIREMENTS).iter().cloned().collect(), ..Self::NONE }
+        if !headers.has_rare(&REQUIREMENTS) {
+            return Self::NONE;
+        }
+        Self { capabilities: headers.get_all(&REQUIREMENTS).iter().cloned().collect(), ..Self::NONE }
     }
 
     /// The version on trial that the call is for: the one that it names, or a new one that has not won yet.

@@ -22,7 +22,7 @@ use super::{
     pool::{Connection, Pool, Reuse},
     proxy_route::ProxyError,
 };
-use crate::{Body, BoxError, CallError, Phase, Timeouts, marks};
+use crate::{Body, BoxError, CallError, Phase, RareHeaders, Timeouts, marks};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{CONTENT_LENGTH, CONTENT_TYPE, HOST},
@@ -57,7 +57,7 @@ impl Pool {
 
             let due = timeouts.due();
             // An unknown outcome would use up its key, or be final.
-            let is_critical = outgoing.head.headers.contains_key(&IDEMPOTENCY_KEY)
+            let is_critical = outgoing.head.headers.has_rare(&IDEMPOTENCY_KEY)
                 || outgoing.head.extensions.get::<crate::SentOnce>().is_some();
             let mut reuse = if is_critical { Reuse::Recent } else { Reuse::Any };
             loop {

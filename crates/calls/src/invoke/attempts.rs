@@ -24,7 +24,7 @@ use super::{
     policy::{self, CallPolicy},
 };
 use crate::{
-    Body, CallError, External, Instances, NEVER, Redirects, Target, Timeouts,
+    Body, CallError, External, Instances, NEVER, RareHeaders, Redirects, Target, Timeouts,
     balancing::{Chosen, Preferred},
     call_info::CallInfo,
     channel::busy_until_end,
@@ -267,6 +267,7 @@ impl Invoker {
         };
 
         let is_manual = matches!(terms.target, Target::Endpoint(_))
+            && request.head.headers.has_rare(&REDIRECTS)
             && request.headers_mut().remove(REDIRECTS).is_some_and(|mode| mode == "manual");
         let result = match terms.target {
             Target::Endpoint(endpoint)

@@ -13,7 +13,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use outrigger_calls::{
     Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, CanonicalPath,
-    HeaderEdits, Invocation, ReplacedFailure, Target, Timeouts, body,
+    HeaderEdits, Invocation, RareHeaders, ReplacedFailure, Target, Timeouts, body,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind, TraceContext, within};
 use outrigger_resilience::Retry;
@@ -251,7 +251,7 @@ pub(crate) fn record_result(
         Err(error) => {
             Some(Ending::Failed { cause: error.to_string(), nothing_sent: error.nothing_sent() })
         }
-        Ok(response) => response.headers().get(&DEGRADED).map(|how| {
+        Ok(response) => response.headers().get_rare(&DEGRADED).map(|how| {
             let cause = response.extensions().get::<ReplacedFailure>();
             let cause = cause.map(|cause| format!(", after: {}", cause.0)).unwrap_or_default();
             Ending::Degraded {

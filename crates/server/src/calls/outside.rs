@@ -15,13 +15,15 @@ use crate::{
     request::VIA_GATEWAY,
     trace::Trace,
 };
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderName, Method};
 use outrigger_calls::{
-    Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, Target,
+    Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, RareHeaders, Target,
     Timeouts, grpc,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind, whole_millis};
 use std::sync::Arc;
+
+static GRPC_STATUS: HeaderName = grpc::GRPC_STATUS;
 
 /// A request from outside, as it goes to a backend.
 #[derive(Debug)]
@@ -176,7 +178,7 @@ impl<'a> OutsideCall<'a> {
         let status = match &answer {
             Ok(reply) => reply
                 .headers()
-                .get(grpc::GRPC_STATUS)
+                .get_rare(&GRPC_STATUS)
                 .map_or(reply.status(), |code| http_of(tonic::Code::from_bytes(code.as_bytes()))),
             Err(error) => fault(backend, error).http(),
         };

@@ -5,6 +5,7 @@
 
 use super::error::Http1Error;
 use crate::{
+    RareHeaders,
     http_client::{ProxyRoute, Upload, read_budget::Share},
     marks,
 };
@@ -267,7 +268,7 @@ fn write_fields(text: &mut Vec<u8>, head: &Parts, destination: Destination<'_>) 
     text.extend_from_slice(target.as_bytes());
     text.extend_from_slice(b" HTTP/1.1\r\n");
 
-    let host = head.headers.get(&GATEWAY).unwrap_or(destination.authority);
+    let host = head.headers.get_rare(&GATEWAY).unwrap_or(destination.authority);
     write_field(text, b"host", host.as_bytes());
     let login = destination.proxy.and_then(ProxyRoute::login);
     if let Some(login) = login {
