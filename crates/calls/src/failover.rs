@@ -29,6 +29,10 @@ pub(crate) async fn any_instance(
         None => Try::First,
     };
     let has_session = request.head.headers.has_rare(&SESSION);
+    if instances.split.is_some() {
+        // The trace may choose the version.
+        request.merge_added();
+    }
     let mut tried = Vec::new();
     let required = Requirements::of_call(&request.head.headers, instances, None, attempt);
     loop {

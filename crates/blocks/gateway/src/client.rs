@@ -11,8 +11,8 @@ pub(crate) const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// That of RFC 9440. By its name it is a credential, so stored responses are bound to it.
 pub(crate) const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("client-cert");
-/// About how many headers the gateway and the call add, so that the map grows only once.
-const ADDED_HEADERS: usize = 12;
+/// About how many headers the gateway adds, so that the map grows only once.
+const ADDED_HEADERS: usize = 8;
 /// The beginnings of the headers that only runtimes and routes set. A client's timeout could make a backend look as if it failed.
 const OF_RUNTIMES: [&str; 5] =
     [RUNTIME_PREFIX, "outrigger-", "x-envoy-", "request-timeout", "x-request-timeout"];

@@ -1,7 +1,7 @@
 //! Keeps the clients of a gateway away from the paths at which the runtime calls its app.
 
 use super::AppChannel;
-use crate::{Body, CallError, RareHeaders, body, marks};
+use crate::{Body, CallError, RareHeaders, body, http_client::Outgoing, marks};
 use http::{HeaderName, Response, request::Parts};
 
 static GATEWAY: HeaderName = marks::GATEWAY;
@@ -25,14 +25,15 @@ impl AppChannel {
     /// The response in place of the app's, if a call from a gateway is for a callback.
     pub(super) fn refuse_callback(
         &self,
-        head: &Parts,
+        request: &mut Outgoing,
     ) -> Result<Option<Response<Body>>, CallError> {
         let Some(test) = self.is_callback.get() else { return Ok(None) };
-        if !head.headers.has_rare(&GATEWAY) {
+        if !request.head.headers.has_rare(&GATEWAY) {
             return Ok(None);
         }
-        let is_callback =
-            test(head).ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
+        request.merge_added();
+        let is_callback = test(&request.head)
+            .ok_or_else(|| CallError::Away { app: self.pool().name().to_owned() })?;
         if !is_callback {
             return Ok(None);
         }

@@ -15,6 +15,7 @@ use std::{
 /// Stands between an app's request filter and its inbound limits.
 pub trait Gate: Send + Sync {
     /// Whether the gate decides on this invocation. It is asked with the head, and after a yes again with the body.
+    /// The first time, the head may lack the headers that the caller's runtime adds for the app, such as those of the trace.
     fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool;
 
     /// Reads a body within the gate's limits, or returns the response that refuses it.
@@ -92,6 +93,7 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
+        request.merge_added();
         let body = std::mem::replace(&mut request.upload, Upload::Gone).into_body();
         let content = match gate.read(&request.head, body).await {
             Ok(content) => content,
@@ -106,7 +108,7 @@ impl AppChannel {
 
         let head = request.head.clone();
         let info = request.info.clone();
-        let copy = Outgoing { head, upload: whole(), budget: None, info };
+        let copy = Outgoing { head, added: Vec::new(), upload: whole(), budget: None, info };
         let passing = gate.pass(GatedCall { request: copy, content });
         let Some(due) = timeouts.ends(&*self.world) else { return passing.await };
         within(&*self.world, due, passing).await.unwrap_or_else(|_| {

@@ -87,6 +87,8 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
+        // A limit may be by any header.
+        request.merge_added();
         let Inbound { app_id, policy, caller_limits, watch, .. } = inbound;
         let world = &*self.world;
         let now = self.world.mono();

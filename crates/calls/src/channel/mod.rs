@@ -25,7 +25,8 @@ pub use settings::ChannelSettings;
 pub use watched::ABANDONED_AFTER;
 
 use crate::{
-    AccessList, AppProtocol, Body, CallError, Caller, ClientTls, Phase, RareHeaders, Timeouts, body,
+    AccessList, AppProtocol, Body, CallError, Caller, ClientTls, Phase, RareHeaders, Timeouts,
+    body,
     call_info::CallInfo,
     grpc_wire,
     http_client::{
@@ -524,12 +525,13 @@ impl AppChannel {
             Some(owed) if std::ptr::eq(&*owed.channel, self) => Some(Arc::clone(&owed.filter)),
             _ => self.guards.load().request_filter.clone(),
         };
-        if let Some(request_filter) = request_filter
-            && let Some(response) = request_filter.pass(&mut request.head).await
-        {
-            return Ok(response);
+        if let Some(request_filter) = request_filter {
+            request.merge_added();
+            if let Some(response) = request_filter.pass(&mut request.head).await {
+                return Ok(response);
+            }
         }
-        if let Some(response) = self.refuse_callback(&request.head)? {
+        if let Some(response) = self.refuse_callback(request)? {
             return Ok(response);
         }
         if let Some(gate) = self.gate.get().filter(|gate| gate.applies(&request.head, None)) {
@@ -562,7 +564,7 @@ impl AppChannel {
         request: &mut Outgoing,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, CallError> {
-        let trace = request.head.headers.get(&TRACE).cloned();
+        let trace = request.header(&TRACE).cloned();
         let watched = self.begin_watch(&request.head.headers);
         let unanswered =
             Unanswered::begin(self.unanswered_hook.get(), trace.as_ref(), &*self.world);
@@ -731,7 +733,7 @@ impl AppChannel {
 
     fn add_headers(&self, request: &mut Outgoing) {
         for (name, value) in &self.headers {
-            request.head.headers.insert(name.clone(), value.clone());
+            request.set_header(name.clone(), value.clone());
         }
     }
 

@@ -102,7 +102,7 @@ impl Pool {
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
         let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
-        connection.begin(&outgoing.head, upload, self.destination());
+        connection.begin(&outgoing.head, &outgoing.added, upload, self.destination());
         let began = self.world().mono();
         let error = match connection.response(&**self.world(), timeouts).await {
             Err(Http1Error::TimedOut(_)) => {
@@ -158,6 +158,7 @@ impl Pool {
         timeouts: Timeouts,
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
+        outgoing.merge_added();
         let spare = match reuse {
             Reuse::Any | Reuse::Recent => {
                 Some((outgoing.head.headers.clone(), outgoing.upload.replay()))

@@ -5,7 +5,7 @@
 //! `Connection` header names included.
 
 use super::Timeouts;
-use crate::{Body, BoxError, CallError, NEVER, body, call_info::CallInfo};
+use crate::{Body, BoxError, CallError, NEVER, RareHeaders, body, call_info::CallInfo};
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,
@@ -35,10 +35,16 @@ pub fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
+/// A name and a value.
+pub(crate) type Field = (HeaderName, HeaderValue);
+
 /// An outgoing request.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) head: Parts,
+    /// Fields that follow those of `head`. HTTP/1.1 writes them from here, which saves hashing them into the map and growing it.
+    /// None of them steers the call. Whoever needs all headers in the map calls [`Outgoing::merge_added`] first.
+    pub(crate) added: Vec<Field>,
     pub(crate) upload: Upload,
     /// The deadline to send to the callee in `grpc-timeout`, if any.
     pub(crate) budget: Option<Deadline>,
@@ -64,17 +70,43 @@ pub(crate) enum Upload {
 impl Outgoing {
     pub(crate) fn new(request: Request<Body>) -> Self {
         let (head, body) = request.into_parts();
-        Self { head, upload: Upload::of(body), budget: None, info: None }
+        Self { head, added: Vec::new(), upload: Upload::of(body), budget: None, info: None }
     }
 
     /// Moves the request out, and leaves one without a body.
     pub(crate) fn take(&mut self) -> Self {
         let (head, ()) = Request::new(()).into_parts();
-        std::mem::replace(self, Self { head, upload: Upload::Gone, budget: None, info: None })
+        let left = Self { head, added: Vec::new(), upload: Upload::Gone, budget: None, info: None };
+        std::mem::replace(self, left)
     }
 
+    /// All headers, with the [added](Self::added) ones.
     pub(crate) fn headers_mut(&mut self) -> &mut HeaderMap {
+        self.merge_added();
         &mut self.head.headers
+    }
+
+    /// Moves the [added](Self::added) fields into the head.
+    pub(crate) fn merge_added(&mut self) {
+        if self.added.is_empty() {
+            return;
+        }
+        self.head.headers.reserve(self.added.len());
+        for (name, value) in self.added.drain(..) {
+            self.head.headers.append(name, value);
+        }
+    }
+
+    /// The first value of a header, whether it is in the head or added.
+    pub(crate) fn header(&self, name: &HeaderName) -> Option<&HeaderValue> {
+        let added = || self.added.iter().find(|(added, _)| added == name).map(|(_, value)| value);
+        self.head.headers.get_rare(name).or_else(added)
+    }
+
+    /// Replaces all values of a header.
+    pub(crate) fn set_header(&mut self, name: HeaderName, value: HeaderValue) {
+        self.added.retain(|(added, _)| *added != name);
+        self.head.headers.insert(name, value);
     }
 
     /// Reads a body of known, small length into memory, so that it can be sent again.
@@ -105,7 +137,8 @@ impl Outgoing {
     pub(crate) fn replay(&self) -> Option<Self> {
         let upload = self.upload.replay()?;
         let info = self.info.clone();
-        Some(Self { head: self.head.clone(), upload, budget: self.budget, info })
+        let added = self.added.clone();
+        Some(Self { head: self.head.clone(), added, upload, budget: self.budget, info })
     }
 }
 

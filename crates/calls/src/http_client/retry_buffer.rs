@@ -40,6 +40,7 @@ pub(crate) struct Spare {
 impl Spare {
     /// Copies `request`, whose body is recorded from now on if it is streamed.
     pub(crate) fn of(request: &mut Outgoing, memory: &RetryMemory) -> Self {
+        request.merge_added();
         let head = request.head.clone();
         let info = request.info.clone();
         let upload = request.upload.replay().unwrap_or(Upload::Gone);
@@ -47,7 +48,8 @@ impl Spare {
             Upload::Stream { first, rest } => Some(Recording::start(first.clone(), rest, memory)),
             _ => None,
         };
-        Self { request: Outgoing { head, upload, budget: request.budget, info }, recording }
+        let request = Outgoing { head, added: Vec::new(), upload, budget: request.budget, info };
+        Self { request, recording }
     }
 
     pub(crate) fn head(&self) -> &http::request::Parts {

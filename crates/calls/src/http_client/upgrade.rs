@@ -42,7 +42,7 @@ impl Pool {
             ]);
 
             let world = self.world();
-            connection.begin(&outgoing.head, Upload::Empty, self.destination());
+            connection.begin(&outgoing.head, &outgoing.added, Upload::Empty, self.destination());
             let received = connection.response(&**world, timeouts).await;
             let mut response = received.map_err(|error| match error {
                 Http1Error::TimedOut(_) => self.timeout_error(Phase::Answer),

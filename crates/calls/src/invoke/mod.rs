@@ -169,7 +169,7 @@ impl Invoker {
         }
 
         let info = needs_call_info(&call).then(|| CallInfo::from_access_query(&terms.access));
-        let mut request = Outgoing::new(prepare(call)?);
+        let mut request = prepare(call)?;
         request.info = info;
         if let Some(filter) = owed_filter {
             request.head.extensions.insert(filter);
@@ -277,7 +277,7 @@ fn needs_call_info(call: &Invocation<'_>) -> bool {
 }
 
 /// Builds the outgoing request.
-fn prepare(call: Invocation<'_>) -> Result<http::Request<Body>, CallError> {
+fn prepare(call: Invocation<'_>) -> Result<Outgoing, CallError> {
     let bad = |reason| CallError::BadTarget { target: call.target.id().to_owned(), reason };
     if call.method == Method::CONNECT {
         return Err(bad("CONNECT asks for a tunnel, which an invocation is not"));
@@ -287,7 +287,12 @@ fn prepare(call: Invocation<'_>) -> Result<http::Request<Body>, CallError> {
     *request.uri_mut() =
         uri(call.path, call.query).ok_or_else(|| bad("the path and query do not make a URI"))?;
     *request.headers_mut() = call.headers;
-    call.edits.apply(request.headers_mut());
+    let mut request = Outgoing::new(request);
+    call.edits.apply(&mut request);
+    if call.policy.is_some() {
+        // Its limits, caches and balancers may go by any header.
+        request.merge_added();
+    }
     Ok(request)
 }
 

@@ -26,6 +26,9 @@ use std::{
 /// How long a call of an unknown app waits for this runtime to read the registry at its start.
 const START_WAIT: Duration = Duration::from_secs(3);
 
+/// The headers of the trace, of caller and callee, and of forwarding: three of each.
+const ADDED_HEADERS_MAX: usize = 9;
+
 /// Request headers that are meant for the runtime and not forwarded.
 pub(super) static RUNTIME_HEADERS: [HeaderName; 5] = [
     // The first, so that the calls of a gateway can keep it.
@@ -216,7 +219,7 @@ pub(super) fn invocation<'a>(
 
 /// The edits to the caller's headers. Runtime headers are not sent to external services.
 fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> {
-    let mut set = Vec::with_capacity(6);
+    let mut set = Vec::with_capacity(ADDED_HEADERS_MAX);
     let exports = host.telemetry.exports();
     if exports && trace.context.sampled && matches!(callee.target, Target::App(_)) {
         set.extend(Trace { context: callee_span(trace.context), ..trace.clone() }.headers(exports));

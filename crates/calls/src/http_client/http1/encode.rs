@@ -6,7 +6,7 @@
 use super::error::Http1Error;
 use crate::{
     RareHeaders,
-    http_client::{ProxyRoute, Upload, read_budget::Share},
+    http_client::{Field, ProxyRoute, Upload, read_budget::Share},
     marks,
 };
 use bytes::{Buf, Bytes};
@@ -94,9 +94,18 @@ impl Sender {
         }
     }
 
-    /// Queues a request. The last one must be [done](Self::is_done).
-    pub(super) fn begin(&mut self, head: &Parts, upload: Upload, destination: Destination<'_>) {
+    /// Queues a request, with the `added` fields after those of its head. The last one must be [done](Self::is_done).
+    pub(super) fn begin(
+        &mut self,
+        head: &Parts,
+        added: &[Field],
+        upload: Upload,
+        destination: Destination<'_>,
+    ) {
         let states_length = write_fields(&mut self.text, head, destination);
+        for (name, value) in added {
+            write_field(&mut self.text, name.as_ref(), value.as_bytes());
+        }
         self.rest = match upload.length() {
             Some(0) => {
                 if states_length {

@@ -13,7 +13,7 @@ pub(super) use encode::Destination;
 pub(super) use error::Http1Error;
 
 use super::{
-    Upload,
+    Field, Upload,
     admission::Permit,
     http2::Lifetime,
     idle_timeout::IdleTimeout,
@@ -111,8 +111,14 @@ impl Http1Connection {
     }
 
     /// Begins an exchange. Nothing is written until [`Self::response`] is awaited.
-    pub(super) fn begin(&mut self, head: &Parts, upload: Upload, destination: Destination<'_>) {
-        self.sender.begin(head, upload, destination);
+    pub(super) fn begin(
+        &mut self,
+        head: &Parts,
+        added: &[Field],
+        upload: Upload,
+        destination: Destination<'_>,
+    ) {
+        self.sender.begin(head, added, upload, destination);
         self.read_before = self.traffic().read();
         self.written_before = self.traffic().written();
         self.is_for_head = head.method == Method::HEAD;

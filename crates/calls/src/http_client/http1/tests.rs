@@ -258,6 +258,7 @@ fn received(
         for (request, upload) in requests {
             sender.begin(
                 &request.into_parts().0,
+                &[],
                 upload,
                 Destination { authority: &authority, proxy: None },
             );
