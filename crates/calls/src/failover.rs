@@ -21,7 +21,7 @@ pub(crate) struct Retried;
 pub(crate) async fn any_instance(
     instances: &Instances,
     request: &mut Outgoing,
-    timeouts: Timeouts,
+    timeouts: &Timeouts,
     preferred: Option<&Preferred>,
 ) -> Result<Response<Body>, CallError> {
     let attempt = match request.head.extensions.get() {
@@ -48,7 +48,7 @@ pub(crate) async fn any_instance(
             response.extensions_mut().insert(SessionInstance::of(&channel));
         }
 
-        let is_silent = is_silent(&result, timeouts, world);
+        let is_silent = is_silent(&result, *timeouts, world);
         let may_fail_over = result.as_ref().is_err_and(|error| {
             (is_silent || error.is_of_one_instance()) && is_unsent(error, request)
         });

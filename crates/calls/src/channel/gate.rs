@@ -77,9 +77,10 @@ impl GatedCall {
             // A call that has left the queues can no longer be withdrawn.
             if admitted.0.get().is_some() { None } else { Some(error) }
         };
+        let timeouts = Timeouts::stream(Duration::MAX);
         tokio::select! {
             biased;
-            result = app.send_past_gate(&mut self.request, Timeouts::stream(Duration::MAX)) => result,
+            result = app.send_past_gate(&mut self.request, &timeouts) => result,
             Some(error) = withdrawn => Err(error),
         }
     }
@@ -103,7 +104,7 @@ impl AppChannel {
             || if content.is_empty() { Upload::Empty } else { Upload::Whole(content.clone()) };
         request.upload = whole();
         if !gate.applies(&request.head, Some(&content)) {
-            return self.send_past_gate(request, timeouts).await;
+            return self.send_past_gate(request, &timeouts).await;
         }
 
         let head = request.head.clone();

@@ -113,7 +113,7 @@ impl AppChannel {
                     let Some(request) = request else {
                         return Err(CallError::RequestBody("it was sent before".into()));
                     };
-                    let response = self.send_to_app(request, timeouts).await?;
+                    let response = self.send_to_app(request, &timeouts).await?;
                     Ok(busy_until_end(response, bulkhead, None))
                 }
             },

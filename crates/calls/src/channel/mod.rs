@@ -373,7 +373,7 @@ impl AppChannel {
     ) -> BoxFuture<'_, Result<Response<Body>, CallError>> {
         Box::pin(async move {
             strip_hop_by_hop(request.headers_mut());
-            self.exchange(&mut Outgoing::new(request), timeouts).await
+            self.exchange(&mut Outgoing::new(request), &timeouts).await
         })
     }
 
@@ -417,7 +417,7 @@ impl AppChannel {
             () = withdrawn => {
                 Err(CallError::Timeout { target: pool.name().to_owned(), waiting_for: Phase::Turn })
             }
-            permit = self.admission.enter(&*self.world, timeouts, pool.name()) => permit,
+            permit = self.admission.enter(&*self.world, &timeouts, pool.name()) => permit,
         }
     }
 
@@ -433,7 +433,7 @@ impl AppChannel {
         strip_hop_by_hop(request.headers_mut());
         let mut request = Outgoing::new(request);
         self.add_headers(&mut request);
-        self.pool().exchange(&mut request, Timeouts::until(due).end_by(due), None).await
+        self.pool().exchange(&mut request, &Timeouts::until(due).end_by(due), None).await
     }
 
     /// Sends a request that bypasses the concurrency limit: for health probes, which must not fail because the app is
@@ -448,7 +448,7 @@ impl AppChannel {
     ) -> Result<Response<Body>, CallError> {
         let mut request = Outgoing::new(request);
         self.add_headers(&mut request);
-        self.pool().exchange(&mut request, Timeouts::until(deadline), None).await
+        self.pool().exchange(&mut request, &Timeouts::until(deadline), None).await
     }
 
     /// Sets the hook for the app's responses. Only the first call has an effect.
@@ -513,7 +513,7 @@ impl AppChannel {
     pub(crate) async fn send_invocation(
         &self,
         request: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
     ) -> Result<Response<Body>, CallError> {
         if timeouts.due().is_some_and(|due| due.expired(self.world.mono())) {
             let AppTarget { host, port, .. } = self.target();
@@ -535,7 +535,8 @@ impl AppChannel {
             return Ok(response);
         }
         if let Some(gate) = self.gate.get().filter(|gate| gate.applies(&request.head, None)) {
-            let sending: BoxFuture<'_, _> = Box::pin(self.send_through(&**gate, request, timeouts));
+            let sending: BoxFuture<'_, _> =
+                Box::pin(self.send_through(&**gate, request, *timeouts));
             return sending.await;
         }
         self.send_past_gate(request, timeouts).await
@@ -545,14 +546,14 @@ impl AppChannel {
     pub(crate) async fn send_past_gate(
         &self,
         request: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
     ) -> Result<Response<Body>, CallError> {
         match self.inbound() {
             None => self.send_to_app(request, timeouts).await,
             // Boxed, to keep the future small for apps without inbound limits, which are most.
             Some(inbound) => {
                 let sending: BoxFuture<'_, _> =
-                    Box::pin(self.send_with_limits(&inbound, request, timeouts));
+                    Box::pin(self.send_with_limits(&inbound, request, *timeouts));
                 sending.await
             }
         }
@@ -562,7 +563,7 @@ impl AppChannel {
     pub(crate) async fn send_to_app(
         &self,
         request: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
     ) -> Result<Response<Body>, CallError> {
         let trace = request.header(&TRACE).cloned();
         let watched = self.begin_watch(&request.head.headers);
@@ -606,7 +607,7 @@ impl AppChannel {
     pub(crate) async fn exchange(
         &self,
         request: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
     ) -> Result<Response<Body>, CallError> {
         self.add_headers(request);
         let direct = self.peer.as_ref().and_then(PeerApp::route);
@@ -632,7 +633,7 @@ impl AppChannel {
             let result = if request.head.method == http::Method::GET
                 && request.head.headers.has_rare(&UPGRADE)
             {
-                pool.upgrade(request, timeouts, permit).await
+                pool.upgrade(request, *timeouts, permit).await
             } else {
                 pool.exchange(request, timeouts, Some(permit)).await
             };
@@ -655,14 +656,14 @@ impl AppChannel {
         direct: Option<&DirectRoute>,
         pool: &Arc<Pool>,
         request: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         permit: OwnedSemaphorePermit,
     ) -> Result<Response<Body>, CallError> {
         // The peer may consume the request and report that the app received nothing; keep a copy for failover.
         let spare = Spare::of(request, &peer.retry_memory);
         // An instance that refuses a call for its requirements may still take all others.
         let is_plain = !request.head.headers.contains_key(REQUIREMENTS);
-        peer.address(request, timeouts, &*self.world);
+        peer.address(request, *timeouts, &*self.world);
 
         let refused = match pool.exchange(request, timeouts, Some(permit)).await {
             Ok(response) => match wire::read(response, &*self.world) {
@@ -709,7 +710,7 @@ impl AppChannel {
         let mut request = Outgoing::new(request);
         request.info = Some(Arc::new(CallInfo::describe(caller)));
 
-        let response = self.exchange(&mut request, Timeouts::until(deadline)).await?;
+        let response = self.exchange(&mut request, &Timeouts::until(deadline)).await?;
         let description = response.extensions().get::<AppDescription>();
         let description = *description.ok_or_else(|| CallError::Broken {
             target: self.pool().name().to_owned(),

@@ -42,7 +42,7 @@ impl Admission {
     pub(crate) async fn enter(
         &self,
         world: &dyn World,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         target: &str,
     ) -> Result<Permit, CallError> {
         if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
@@ -55,7 +55,7 @@ impl Admission {
     async fn wait(
         &self,
         world: &dyn World,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         target: &str,
     ) -> Result<Permit, CallError> {
         let target = || target.to_owned();
@@ -91,12 +91,12 @@ mod tests {
         let world = SimWorld::new(1);
         let admission = Admission::new(1, 1);
         let timeouts = Timeouts::until(Deadline::after(&*world, Duration::from_millis(50)));
-        let first = admission.enter(&*world, timeouts, "app").await.unwrap();
+        let first = admission.enter(&*world, &timeouts, "app").await.unwrap();
         assert_eq!(admission.in_flight(), 1);
 
         let (second, third) = tokio::join!(
-            admission.enter(&*world, timeouts, "app"),
-            admission.enter(&*world, timeouts, "app"),
+            admission.enter(&*world, &timeouts, "app"),
+            admission.enter(&*world, &timeouts, "app"),
         );
         let waiting_for = Phase::Turn;
         assert!(
@@ -106,7 +106,7 @@ mod tests {
 
         let silent = Timeouts::idle(Duration::from_secs(1));
         let (second, ()) =
-            tokio::join!(admission.enter(&*world, silent, "app"), async { drop(first) });
+            tokio::join!(admission.enter(&*world, &silent, "app"), async { drop(first) });
         drop(second.unwrap());
         assert_eq!(admission.in_flight(), 0);
     }

@@ -48,11 +48,11 @@ impl Pool {
     pub(crate) fn exchange<'a>(
         self: &'a Arc<Self>,
         outgoing: &'a mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &'a Timeouts,
         permit: Option<Permit>,
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
-            outgoing.write_time_left(timeouts, &**self.world());
+            outgoing.write_time_left(*timeouts, &**self.world());
             let mut permit = permit;
 
             let due = timeouts.due();
@@ -98,13 +98,13 @@ impl Pool {
         mut connection: Box<Http1Connection>,
         is_reused: bool,
         outgoing: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
         let upload = std::mem::replace(&mut outgoing.upload, Upload::Gone);
         connection.begin(&outgoing.head, &outgoing.added, upload, self.destination());
         let began = self.world().mono();
-        let error = match connection.response(&**self.world(), timeouts).await {
+        let error = match connection.response(&**self.world(), *timeouts).await {
             Err(Http1Error::TimedOut(_)) => {
                 return Err(Next::Fail(self.timeout_error(Phase::Answer)));
             }
@@ -117,7 +117,7 @@ impl Pool {
                 if !is_reused {
                     connection.note_keep_alive(response.headers());
                 }
-                let timeouts = || timeouts_for(response.headers(), timeouts);
+                let timeouts = || timeouts_for(response.headers(), *timeouts);
                 let body = response_body(connection, self, timeouts, permit.take());
                 return Ok(response.map(|()| body));
             }
@@ -155,7 +155,7 @@ impl Pool {
         connection: &Http2Connection,
         reuse: Reuse,
         outgoing: &mut Outgoing,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         permit: &mut Option<Permit>,
     ) -> Result<Response<Body>, Next> {
         outgoing.merge_added();
@@ -181,7 +181,7 @@ impl Pool {
         };
 
         let traffic = Arc::clone(&exchange.traffic);
-        let waiting = IdleTimeout::before_response(timeouts);
+        let waiting = IdleTimeout::before_response(*timeouts);
         let received =
             with_idle_timeout(&**self.world(), waiting, || traffic.written(), exchange.response())
                 .await;
@@ -215,7 +215,7 @@ impl Pool {
         // The version belongs to the connection, not the response, and would confuse a proxy that forwards it.
         head.version = Version::HTTP_11;
 
-        let timeouts = timeouts_for(&head.headers, timeouts);
+        let timeouts = timeouts_for(&head.headers, *timeouts);
         let length = if bodiless { None } else { head.headers.get(CONTENT_LENGTH) };
         let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
         let permit = permit.take();

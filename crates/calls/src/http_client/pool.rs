@@ -213,7 +213,7 @@ impl Pool {
     pub(super) async fn connection(
         self: &Arc<Self>,
         reuse: Reuse,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
     ) -> Result<Connection, CallError> {
         let fresh = reuse == Reuse::Never;
         if !fresh && let Some(connection) = self.usable_http2() {
@@ -232,7 +232,7 @@ impl Pool {
     async fn new_connection(
         self: &Arc<Self>,
         fresh: bool,
-        timeouts: Timeouts,
+        timeouts: &Timeouts,
         permit: Option<Permit>,
     ) -> Result<Connection, CallError> {
         let connecting = Box::pin(self.connect(fresh));
@@ -259,7 +259,7 @@ impl Pool {
     }
 
     /// Waits for a permit, if the number of connections is limited and the peer is known to speak HTTP/1.1.
-    async fn permit(&self, timeouts: Timeouts) -> Result<Option<Permit>, CallError> {
+    async fn permit(&self, timeouts: &Timeouts) -> Result<Option<Permit>, CallError> {
         match &self.permits {
             Some(permits) if self.is_http1.load(Ordering::Relaxed) => {
                 permits.enter(&*self.world, timeouts, &self.name).await.map(Some)

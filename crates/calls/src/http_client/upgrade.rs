@@ -27,7 +27,7 @@ impl Pool {
     ) -> BoxFuture<'a, Result<Response<Body>, CallError>> {
         Box::pin(async move {
             let Connection::Http1 { mut connection, .. } =
-                self.connection(Reuse::Never, timeouts).await?
+                self.connection(Reuse::Never, &timeouts).await?
             else {
                 let reason = "an upgrade needs HTTP/1.1, and it speaks HTTP/2";
                 return Err(CallError::BadTarget { target: self.name().to_owned(), reason });

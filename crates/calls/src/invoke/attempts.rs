@@ -284,7 +284,7 @@ impl Invoker {
                 ))
                 .await
             }
-            _ => any_instance(instances, request, terms.timeouts, first).await,
+            _ => any_instance(instances, request, &terms.timeouts, first).await,
         };
         if let (Some(external), Err(CallError::Connect { .. })) = (external, &result) {
             external.refresh_soon();
@@ -334,7 +334,7 @@ impl Invoker {
             let Ok(_withdrawn) = withdrawn else { break };
             world.sleep(pause).await;
             instances = self.refresh_instances(&instances, terms, request)?;
-            result = any_instance(&instances, request, timeouts, None).await;
+            result = any_instance(&instances, request, &timeouts, None).await;
             if !is_unreachable(&result, request) {
                 break;
             }

@@ -117,7 +117,7 @@ impl OutboundClient {
                 None => service.instances(),
             };
             let Some(&redirects) = outgoing.head.extensions.get::<Redirects>() else {
-                return any_instance(&instances, &mut outgoing, timeouts, None).await;
+                return any_instance(&instances, &mut outgoing, &timeouts, None).await;
             };
 
             if !outgoing.upload.replayable() {

@@ -88,7 +88,7 @@ impl DirectRoute {
 
             let mut request = Outgoing::new(request);
             let pool = self.pool();
-            let probed = match pool.exchange(&mut request, Timeouts::until(deadline), None).await {
+            let probed = match pool.exchange(&mut request, &Timeouts::until(deadline), None).await {
                 Ok(response) if response.status() == StatusCode::NO_CONTENT => Ok(()),
                 Ok(_) => Err(RouteClosed::OtherRuntime { address: pool.name().to_owned() }),
                 Err(error) => Err(error.into()),

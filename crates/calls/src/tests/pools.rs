@@ -36,7 +36,7 @@ fn pool(
 }
 
 async fn call(pool: &Arc<Pool>, timeouts: Timeouts) -> Result<Response<crate::Body>, CallError> {
-    pool.exchange(&mut Outgoing::new(get("/")), timeouts, None).await
+    pool.exchange(&mut Outgoing::new(get("/")), &timeouts, None).await
 }
 
 #[tokio::test]

@@ -79,7 +79,7 @@ impl OutboundClient {
         Box::pin(async move {
             let spare = Spare::of(request, &self.retry_memory);
             let response =
-                any_instance(first.instances, request, timeouts, first.preferred).await?;
+                any_instance(first.instances, request, &timeouts, first.preferred).await?;
             if !response.status().is_redirection() {
                 return Ok(response);
             }
@@ -126,7 +126,7 @@ impl OutboundClient {
             }
 
             spare = Spare::of(&mut hop.request, &self.retry_memory);
-            response = match any_instance(&instances, &mut hop.request, timeouts, None).await {
+            response = match any_instance(&instances, &mut hop.request, &timeouts, None).await {
                 Ok(response) => response,
                 // The host may be out of reach, or have another authority. The caller can still use its URL.
                 Err(error) if hop.is_foreign && error.nothing_sent() => {
