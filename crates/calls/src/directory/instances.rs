@@ -11,7 +11,7 @@ use crate::{
     marks::{self, SessionInstance},
     opaque::Opaque,
 };
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use outrigger_kernel::{AppName, Mono};
 use outrigger_resilience::{header, rollout::Split, sticky_key, sticky_score};
 use std::{
@@ -45,6 +45,7 @@ pub(crate) struct Member {
 #[derive(Debug)]
 pub struct Instances {
     app_id: String,
+    app_id_header: Option<HeaderValue>,
     namespace: String,
     /// The instances with their weight, priority and zone.
     pub(crate) members: Box<[Member]>,
@@ -92,6 +93,7 @@ impl Instances {
         let channels: Box<[_]> = members.iter().map(|member| Arc::clone(&member.channel)).collect();
         Self {
             app_id: app_id.to_owned(),
+            app_id_header: HeaderValue::from_str(app_id).ok(),
             namespace: namespace.to_owned(),
             has_peers: channels.iter().any(|channel| channel.is_peer()),
             members: members.into(),
@@ -136,6 +138,12 @@ impl Instances {
     #[must_use]
     pub fn app_id(&self) -> &str {
         &self.app_id
+    }
+
+    /// The app's id as the value of a header, if it is valid as one.
+    #[must_use]
+    pub fn app_id_header(&self) -> Option<&HeaderValue> {
+        self.app_id_header.as_ref()
     }
 
     /// Its namespace.
@@ -205,6 +213,13 @@ impl Instances {
         required: &Requirements,
     ) -> Result<Arc<AppChannel>, CallError> {
         let is_due = required.among(&self.channels, tried, Try::First);
+        if let [only] = &*self.channels
+            && tried.is_empty()
+            && is_due(only)
+        {
+            return Ok(Arc::clone(only));
+        }
+
         let takes = |channel: &&Arc<AppChannel>| is_due(channel);
         let untried =
             |channel: &&Arc<AppChannel>| !tried.iter().any(|other| Arc::ptr_eq(channel, other));

@@ -83,6 +83,22 @@ impl Directory {
         }
     }
 
+    /// What [`Directory::find`] would return without waiting in the usual case: `app_id` is that of an app in the caller's
+    /// `namespace` that has instances. `None` in any other case.
+    #[must_use]
+    pub fn find_at_once(&self, app_id: &str, namespace: &str) -> Option<Arc<Instances>> {
+        let table = self.table.load();
+        let app = table.by_id.get(app_id)?.iter().find(|app| app.is_of(namespace))?;
+        match &app.lookup {
+            Some(resolved) => resolved.used(),
+            // Its lookup on other hosts has yet to begin.
+            None if self.lookup.load().is_some() => return None,
+            None => {}
+        }
+        let is_shut_out = app.is_only_of_peers() && self.shut_out.load().is_some();
+        (!is_shut_out).then(|| Arc::clone(app))
+    }
+
     /// Fails if this process is [shut out](Directory::set_shut_out), and only other processes can have the app.
     fn check_admitted(&self, found: &Result<Target, CallError>) -> Result<(), CallError> {
         let Some(reason) = &*self.shut_out.load() else { return Ok(()) };
@@ -241,6 +257,7 @@ pub fn split_invocation(rest: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::{Directory, ParsedAddress, split_invocation};
+    use crate::{AppChannel, AppProtocol, AppTarget, Base, ChannelSettings, HttpEndpoint};
 
     #[test]
     fn addresses() {
@@ -287,6 +304,34 @@ mod tests {
         assert_eq!(url, Some(("https://h:1/x", "a/method/b")));
         assert_eq!(split_invocation("/method/x"), None);
         assert_eq!(split_invocation("orders"), None);
+    }
+
+    #[tokio::test]
+    async fn only_an_app_with_instances_in_the_namespace_of_the_caller_is_found_at_once() {
+        let directory = Directory::new();
+        let channel = || {
+            let host = "127.0.0.1".to_owned();
+            let target = AppTarget { protocol: AppProtocol::Http, host, port: 1, socket: None };
+            AppChannel::new(target, ChannelSettings::default(), outrigger_sim::SimWorld::new(1))
+        };
+        let _live = directory.register("shop", "live", channel());
+        let default = directory.register("shop", "", channel());
+        let _portless = directory.register_without_port("worker", "");
+        let namespace_found =
+            |id, from| directory.find_at_once(id, from).map(|app| app.namespace().to_owned());
+
+        assert_eq!(namespace_found("shop", "live").as_deref(), Some("live"));
+        assert!(directory.find_at_once("shop", "default").is_some_and(|app| app.is_of("")));
+        assert_eq!(namespace_found("shop", "test"), None);
+        assert_eq!(namespace_found("worker", ""), None);
+        drop(default);
+        assert_eq!(namespace_found("shop", ""), None);
+
+        let base = Base::parse("http://shop.example").unwrap();
+        let name = "shop".to_owned();
+        let endpoint = HttpEndpoint { name, base, headers: Vec::new(), tls: None, own: None };
+        directory.set_endpoints(vec![endpoint]);
+        assert_eq!(namespace_found("shop", "live"), None, "the endpoint comes first");
     }
 
     #[test]

@@ -16,12 +16,15 @@ use std::{
 const ABSENT_APPS_MAX: usize = 1_000;
 
 type Apps = HashMap<String, Arc<Instances>, foldhash::fast::RandomState>;
+type AppsById = HashMap<String, Vec<Arc<Instances>>, foldhash::fast::RandomState>;
 
 #[derive(Default)]
 pub(super) struct Table {
     /// By `id.namespace`.
     pub(super) apps: Apps,
-    /// The same, for the apps of this process only.
+    /// The same by id alone, for those that have an instance and that an address without a namespace names as it is.
+    pub(super) by_id: AppsById,
+    /// By `id.namespace`, for the apps of this process only.
     pub(super) hosted: Apps,
     /// Apps that have lost their last instance; they may only be restarting.
     pub(super) absent: Apps,
@@ -49,7 +52,9 @@ impl Table {
         let absent = self.absent(&apps);
         let named = |endpoint: &Arc<HttpEndpoint>| (endpoint.name.clone(), Arc::clone(endpoint));
         let endpoints = registered.endpoints.iter().map(named).collect();
-        Self { apps, hosted, absent, leaving, endpoints, splits: Arc::clone(&registered.splits) }
+        let by_id = by_id(&apps, &endpoints);
+        let splits = Arc::clone(&registered.splits);
+        Self { apps, by_id, hosted, absent, leaving, endpoints, splits }
     }
 
     /// The apps of this table that have no instance in `apps`.
@@ -61,6 +66,21 @@ impl Table {
         let before = before.map(|(key, app)| (key.clone(), Arc::clone(app)));
         left.chain(before).take(ABSENT_APPS_MAX).collect()
     }
+}
+
+/// See [`Table::by_id`]. An endpoint hides an app of its name.
+fn by_id(apps: &Apps, endpoints: &HashMap<String, Arc<HttpEndpoint>>) -> AppsById {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let mut by_id = AppsById::default();
+    for app in apps.values() {
+        let id = app.app_id();
+        let is_address =
+            !id.is_empty() && id.bytes().all(is_plain) && !app.namespace().contains('.');
+        if is_address && !app.channels().is_empty() && !endpoints.contains_key(id) {
+            by_id.entry(id.to_owned()).or_default().push(Arc::clone(app));
+        }
+    }
+    by_id
 }
 
 impl Registered {

@@ -3,6 +3,7 @@
 
 use super::ending::Ending;
 use crate::{
+    components::Components,
     errors::{Effect, Fault, catalogue},
     health,
     host::{Host, settings::Settings},
@@ -40,9 +41,9 @@ pub(super) static RUNTIME_HEADERS: [HeaderName; 5] = [
 ];
 
 static DEGRADED: HeaderName = HeaderName::from_static(names::DEGRADED);
-static CALLER_APP_ID: HeaderName = HeaderName::from_static(names::CALLER_APP_ID);
-static CALLER_NAMESPACE: HeaderName = HeaderName::from_static(names::CALLER_NAMESPACE);
-static CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID);
+const CALLER_APP_ID: HeaderName = HeaderName::from_static(names::CALLER_APP_ID);
+const CALLER_NAMESPACE: HeaderName = HeaderName::from_static(names::CALLER_NAMESPACE);
+const CALLEE_APP_ID: HeaderName = HeaderName::from_static(names::CALLEE_APP_ID);
 
 /// A call's target and the policy it is made under.
 pub(crate) struct Callee {
@@ -68,6 +69,29 @@ pub(crate) async fn resolve(
 ) -> Result<Callee, CallError> {
     let in_cell = host.directory.in_cell(address, headers)?;
     let address = in_cell.as_deref().unwrap_or(address);
+    match resolve_at_once(host, address, named_deadline.is_some()) {
+        Some(callee) => Ok(callee),
+        // Boxed, to keep the future small for the usual calls.
+        None => Box::pin(look_up(host, address, named_deadline)).await,
+    }
+}
+
+/// The callee, if `address` names an endpoint, or an app of the caller's namespace that is known to have instances.
+fn resolve_at_once(host: &Host, address: &str, has_deadline: bool) -> Option<Callee> {
+    let components = host.components.load();
+    let target = match components.endpoint(address) {
+        Some(endpoint) => Target::Endpoint(endpoint),
+        None => Target::App(host.directory.find_at_once(address, &host.namespace)?),
+    };
+    Some(Callee::new(host, &components, target, has_deadline))
+}
+
+/// The callee at any `address`.
+async fn look_up(
+    host: &Host,
+    address: &str,
+    named_deadline: Option<Deadline>,
+) -> Result<Callee, CallError> {
     let Settings { call_timeout, request_timeout, .. } = host.settings;
     let default_deadline = Deadline::after(&*host.world, call_timeout.min(request_timeout));
     let deadline = named_deadline
@@ -92,27 +116,7 @@ pub(crate) async fn resolve(
         }
     };
 
-    let calls = &components.calls;
-    let policy = calls.of(&target, &host.namespace);
-    let callee = Callee {
-        target,
-        policy,
-        reconnect: calls.reconnect(),
-        is_absent,
-        has_deadline: named_deadline.is_some(),
-        is_sent_once: false,
-        log: AttemptLog::default(),
-        ending: OnceLock::new(),
-    };
-
-    if let Some(policy) = &callee.policy {
-        policy.watch_with(|| {
-            let names = &components.resiliencies;
-            let target = format!("app_{}", callee.label());
-            host.metrics.policy_watch(names, target, Direction::Outbound)
-        });
-    }
-    Ok(callee)
+    Ok(Callee { is_absent, ..Callee::new(host, &components, target, named_deadline.is_some()) })
 }
 
 /// The target that `address` names for the app of `host`.
@@ -147,6 +151,28 @@ pub(crate) async fn policy(
 }
 
 impl Callee {
+    /// `target` with the policy that `components` have for it.
+    fn new(host: &Host, components: &Components, target: Target, has_deadline: bool) -> Self {
+        let policy = components.calls.of(&target, &host.namespace);
+        if let Some(policy) = &policy {
+            policy.watch_with(|| {
+                let names = &components.resiliencies;
+                let target = format!("app_{}", label(&target));
+                host.metrics.policy_watch(names, target, Direction::Outbound)
+            });
+        }
+        Self {
+            target,
+            policy,
+            reconnect: components.calls.reconnect(),
+            is_absent: false,
+            has_deadline,
+            is_sent_once: false,
+            log: AttemptLog::default(),
+            ending: OnceLock::new(),
+        }
+    }
+
     /// Whether the target is an app that speaks gRPC.
     pub(crate) fn is_grpc_app(&self) -> bool {
         self.app_protocol().is_some_and(AppProtocol::is_grpc)
@@ -171,12 +197,9 @@ impl Callee {
         }
     }
 
-    /// The target's label in metrics. All URLs share one label, because callers can use any number of them.
+    /// The target's label in metrics.
     pub(crate) fn label(&self) -> &str {
-        match &self.target {
-            Target::App(_) | Target::Endpoint(_) => self.target.id(),
-            Target::Url(_) => "url",
-        }
+        label(&self.target)
     }
 
     fn app_protocol(&self) -> Option<AppProtocol> {
@@ -184,6 +207,14 @@ impl Callee {
             Target::App(instances) => instances.protocol(),
             Target::Endpoint(_) | Target::Url(_) => None,
         }
+    }
+}
+
+/// All URLs share one label, because callers can use any number of them.
+fn label(target: &Target) -> &str {
+    match target {
+        Target::App(_) | Target::Endpoint(_) => target.id(),
+        Target::Url(_) => "url",
     }
 }
 
@@ -222,9 +253,10 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
     let mut set = Vec::with_capacity(ADDED_HEADERS_MAX);
     let exports = host.telemetry.exports();
     if exports && trace.context.sampled && matches!(callee.target, Target::App(_)) {
-        set.extend(Trace { context: callee_span(trace.context), ..trace.clone() }.headers(exports));
+        Trace { context: callee_span(trace.context), ..trace.clone() }
+            .push_headers(&mut set, exports);
     } else {
-        set.extend(trace.headers(exports));
+        trace.push_headers(&mut set, exports);
     }
 
     if callee.is_grpc_app() {
@@ -233,10 +265,12 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
         set = headers.into_iter().filter_map(|(name, value)| Some((name?, value))).collect();
     }
     if let Target::App(instances) = &callee.target {
-        let [app_id, namespace] = host.caller.headers.clone();
-        set.extend([(CALLER_APP_ID.clone(), app_id), (CALLER_NAMESPACE.clone(), namespace)]);
-        let callee = HeaderValue::from_str(instances.app_id());
-        set.extend(callee.map(|callee| (CALLEE_APP_ID.clone(), callee)));
+        let [app_id, namespace] = &host.caller.headers;
+        set.push((CALLER_APP_ID, app_id.clone()));
+        set.push((CALLER_NAMESPACE, namespace.clone()));
+        if let Some(callee) = instances.app_id_header() {
+            set.push((CALLEE_APP_ID, callee.clone()));
+        }
     }
     HeaderEdits { remove: &RUNTIME_HEADERS, set, forwarding: host.caller.forwarding.as_ref() }
 }

@@ -241,18 +241,31 @@ impl Trace {
 
     /// Writes the headers with which the next hop continues this trace; `exports` as for [`Self::passed_on`].
     pub fn write(&self, headers: &mut HeaderMap, exports: bool) {
-        self.headers(exports).for_each(|(name, value)| drop(headers.insert(name, value)));
+        self.for_each_header(exports, |name, value| drop(headers.insert(name, value)));
+    }
+
+    /// Adds the same headers to a list.
+    pub(crate) fn push_headers(&self, list: &mut Vec<(HeaderName, HeaderValue)>, exports: bool) {
+        self.for_each_header(exports, |name, value| list.push((name, value)));
     }
 
     /// The headers that [`Self::write`] writes.
     pub fn headers(&self, exports: bool) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-        let parent = HeaderValue::from_bytes(&self.passed_on(exports).traceparent()).ok();
-        let named = |name: &HeaderName, value: Option<HeaderValue>| {
-            value.map(|value| (name.clone(), value)).into_iter()
-        };
-        named(&TRACEPARENT, parent)
-            .chain(named(&TRACESTATE, self.state.clone()))
-            .chain(named(&BAGGAGE, self.baggage.clone()))
+        let mut list = Vec::new();
+        self.push_headers(&mut list, exports);
+        list.into_iter()
+    }
+
+    fn for_each_header(&self, exports: bool, mut take: impl FnMut(HeaderName, HeaderValue)) {
+        if let Ok(parent) = HeaderValue::from_bytes(&self.passed_on(exports).traceparent()) {
+            take(TRACEPARENT.clone(), parent);
+        }
+        if let Some(state) = &self.state {
+            take(TRACESTATE.clone(), state.clone());
+        }
+        if let Some(baggage) = &self.baggage {
+            take(BAGGAGE.clone(), baggage.clone());
+        }
     }
 
     /// Adds the trace id to the response, if the caller traces or the request is sampled. A header that the app has set
