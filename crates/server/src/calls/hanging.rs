@@ -4,7 +4,7 @@ use crate::{
     host::Host,
     problem::{HANGS_AFTER, ListedProblem, Severity},
 };
-use outrigger_kernel::{StorageName, Wall};
+use outrigger_kernel::{Mono, StorageName, Wall};
 use outrigger_work::{Tracked, Tracker};
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ const PATH_BYTES_MAX: usize = 200;
 pub(super) struct Call {
     /// The callee, a line break and the start of the path, in one allocation.
     name: String,
-    since: Wall,
+    since: Mono,
 }
 
 /// Lists a call of `path` at `address` until the result is dropped.
-pub(super) fn track(host: &Host, address: &str, path: &str, since: Wall) -> Tracked<Call> {
+pub(super) fn track(host: &Host, address: &str, path: &str, since: Mono) -> Tracked<Call> {
     // A URL may hold a secret.
     let (callee, path) = if is_url(address) { ("a URL", "") } else { (address, path) };
     let path = &path[..path.floor_char_boundary(PATH_BYTES_MAX)];
@@ -39,10 +39,15 @@ fn calls(host: &Host) -> &Tracker<Call> {
 }
 
 pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
-    by_callee(calls(host), &host.storage_name(), host.world.wall())
+    by_callee(calls(host), &host.storage_name(), host.world.mono(), host.world.wall())
 }
 
-fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedProblem> {
+fn by_callee(
+    calls: &Tracker<Call>,
+    app: &StorageName,
+    now: Mono,
+    wall: Wall,
+) -> Vec<ListedProblem> {
     let hanging = calls.select(|Call { name, since }| {
         (since.plus(HANGS_AFTER) <= now).then(|| (name.clone(), *since))
     });
@@ -53,11 +58,11 @@ fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedP
         *count += 1;
     }
 
-    let problem = |(callee, (since, path, count)): (&str, (Wall, &str, u64))| {
+    let problem = |(callee, (since, path, count)): (&str, (Mono, &str, u64))| {
         let first = if path.is_empty() { String::new() } else { format!(", the first for {path}") };
         let what = format!("a call of {callee} has had no complete response for over five minutes");
         ListedProblem::new(Severity::Warning, "call-hangs", app, what)
-            .since(since)
+            .since(wall.minus(now.since(since)))
             .cause(format!("{count} waiting{first}, and no timeout has ended the wait"))
             .next("outrigger list")
             .about("target", callee)
@@ -68,15 +73,15 @@ fn by_callee(calls: &Tracker<Call>, app: &StorageName, now: Wall) -> Vec<ListedP
 #[cfg(test)]
 #[test]
 fn the_calls_of_one_callee_are_one_problem_from_their_fifth_minute_until_they_end() {
+    let at = |ms| Mono(0).plus(std::time::Duration::from_millis(ms));
     let calls = Tracker::default();
-    let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)].map(|(callee, ms)| {
-        calls.add(Call { name: format!("{callee}\n/at/{ms}"), since: Wall(ms) })
-    });
+    let waiting = [("pay", 1_000), ("pay", 2_000), ("mail", 2_000)]
+        .map(|(callee, ms)| calls.add(Call { name: format!("{callee}\n/at/{ms}"), since: at(ms) }));
     let shop = StorageName::from_text("shop");
-    let found = |now_ms| by_callee(&calls, &shop, Wall(now_ms)).len();
+    let found = |now_ms| by_callee(&calls, &shop, at(now_ms), Wall(now_ms)).len();
     assert_eq!([found(300_999), found(301_000), found(302_000)], [0, 1, 2]);
     assert!(
-        by_callee(&calls, &shop, Wall(302_000))[1]
+        by_callee(&calls, &shop, at(302_000), Wall(302_000))[1]
             .cause
             .starts_with("2 waiting, the first for /at/1000,")
     );

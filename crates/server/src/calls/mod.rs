@@ -1,6 +1,7 @@
 //! Service invocation API: calls of other apps over HTTP and gRPC.
 
 pub mod app_grpc;
+mod arrived;
 mod ending;
 mod grpc;
 pub(crate) mod hanging;

@@ -41,8 +41,9 @@ impl<'a> ObservedCall<'a> {
         method: &'a str,
         path: &'a str,
     ) -> Self {
-        let started = Started::now(&*host.world);
-        let listed = Some(hanging::track(host, address, path, started.wall()));
+        let now = host.world.mono();
+        let started = Started::of_span(&*host.world, trace, now);
+        let listed = Some(hanging::track(host, address, path, now));
         Self { host, trace, address, method, path, started, has_ended: false, listed }
     }
 
@@ -77,7 +78,7 @@ impl<'a> ObservedCall<'a> {
         callee: &Callee,
         method: &Method,
         status: StatusCode,
-        response: Option<&mut Response<Body>>,
+        mut response: Option<&mut Response<Body>>,
     ) {
         self.has_ended = true;
         let listed = self.listed.take();
@@ -104,8 +105,10 @@ impl<'a> ObservedCall<'a> {
         let location = is_outside.then_some(target.1);
         let observation =
             Observation { attempts, call, location, ..self.observation_of(target, outcome) };
+        let is_open = matches!(outcome, Outcome::Ok)
+            && response.as_deref_mut().is_some_and(ObservedBody::decides);
         let open = match response {
-            Some(response) if matches!(outcome, Outcome::Ok) && ObservedBody::decides(response) => {
+            Some(response) if is_open => {
                 ObservedBody::wrap(
                     response,
                     self.host,

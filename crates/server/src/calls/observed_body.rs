@@ -1,6 +1,7 @@
 //! [`ObservedBody`]: counts a call when its response has ended, since a body can break, and gRPC has its status in the trailers.
 
 use super::{
+    arrived::has_arrived,
     ending::{CALLER_LEFT, abandoned, grpc_cause, is_failure},
     hanging,
 };
@@ -51,10 +52,12 @@ pub(super) struct ObservedBody {
 
 impl ObservedBody {
     /// Whether the call counts only when the body of `response` ends. Server-sent events are not meant to end.
-    pub(super) fn decides(response: &Response<Body>) -> bool {
+    pub(super) fn decides(response: &mut Response<Body>) -> bool {
+        if has_arrived(response.body_mut()) {
+            return false;
+        }
         let content_type = response.headers().get(CONTENT_TYPE);
-        !response.body().is_end_stream()
-            && !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
+        !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
     }
 
     /// Makes the body of `response` record the call, of which `head` is known so far. If it is sampled, `response` gets

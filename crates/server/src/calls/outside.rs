@@ -17,8 +17,8 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, Method};
 use outrigger_calls::{
-    Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, RareHeaders, Target,
-    Timeouts, grpc,
+    Alternate, Alternates, Body, CallError, CanonicalPath, HeaderEdits, Invocation, RareHeaders,
+    Target, Timeouts, grpc,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Kind, whole_millis};
 use std::sync::Arc;
