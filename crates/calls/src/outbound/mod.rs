@@ -1,5 +1,6 @@
 //! The outbound HTTP client for external services: plain or TLS, HTTP/1.1 or HTTP/2 as negotiated, directly or through a proxy.
 
+mod backends;
 mod redirects;
 
 pub use redirects::Redirects;
@@ -17,6 +18,7 @@ use crate::{
     },
     strip_hop_by_hop,
 };
+use backends::Backends;
 use http::{Request, Response};
 use outrigger_kernel::{BoxFuture, World};
 use parking_lot::Mutex;
@@ -59,6 +61,7 @@ pub struct OutboundClient {
     /// For streamed bodies that a redirect may ask for again.
     retry_memory: RetryMemory,
     origins: Mutex<HashMap<Origin, KnownOrigin>>,
+    backends: Backends,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -91,7 +94,15 @@ impl OutboundClient {
     ) -> Arc<Self> {
         let dns = DnsClient::system(Arc::clone(&world));
         let retry_memory = RetryMemory::default();
-        Arc::new(Self { settings, world, dns, proxies, retry_memory, origins: Mutex::default() })
+        Arc::new(Self {
+            settings,
+            world,
+            dns,
+            proxies,
+            retry_memory,
+            origins: Mutex::default(),
+            backends: Backends::default(),
+        })
     }
 
     /// Sends a request to `base`; path and query of its URI are appended to the base's path. Redirects are followed only if the
@@ -134,24 +145,27 @@ impl OutboundClient {
     /// `target` as a gateway's backend: it is reached without a proxy, and requests and redirects pass as they are.
     #[must_use]
     pub fn backend(&self, target: &Target) -> Target {
-        let mut endpoint = match target {
+        let as_backend = |mut endpoint: HttpEndpoint| {
+            let service = endpoint
+                .own
+                .take()
+                .unwrap_or_else(|| self.shared(&endpoint.base, endpoint.tls.as_ref()));
+            endpoint.own = Some(Arc::clone(service.as_backend()));
+            endpoint
+        };
+        Target::Endpoint(match target {
             Target::App(_) => return target.clone(),
-            Target::Endpoint(endpoint) => HttpEndpoint::clone(endpoint),
-            Target::Url(base) => HttpEndpoint {
+            Target::Endpoint(endpoint) => {
+                self.backends.of(endpoint, || as_backend(HttpEndpoint::clone(endpoint)))
+            }
+            Target::Url(base) => Arc::new(as_backend(HttpEndpoint {
                 name: base.as_str().to_owned(),
                 base: base.clone(),
                 headers: Vec::new(),
                 tls: None,
                 own: None,
-            },
-        };
-
-        let service = endpoint
-            .own
-            .take()
-            .unwrap_or_else(|| self.shared(&endpoint.base, endpoint.tls.as_ref()));
-        endpoint.own = Some(Arc::clone(service.as_backend()));
-        Target::Endpoint(Arc::new(endpoint))
+            })),
+        })
     }
 
     /// Makes connections to `base` for another HTTP/2 client.
