@@ -63,6 +63,10 @@ impl CanonicalPath {
         let raw = raw.trim_start_matches('/');
         let mut canonical = String::with_capacity(raw.len() + 1);
         canonical.push('/');
+        if is_plain(raw) && raw.len() < PATH_BYTES_MAX {
+            canonical.push_str(raw);
+            return Ok(Self { sent: canonical, ambiguity: None });
+        }
 
         let mut segment = canonical.len();
         let mut ambiguity = None;
@@ -150,6 +154,20 @@ const DELIMITERS: &[u8] = b"!$&'()*+,;=:@";
 
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
+}
+
+/// Whether a path without its leading slash is canonical at a glance, as most are: it has only unreserved characters, and no
+/// segment begins with a slash or a dot.
+fn is_plain(path: &str) -> bool {
+    let mut previous = b'/';
+    path.bytes().all(|byte| {
+        let begins_segment = std::mem::replace(&mut previous, byte) == b'/';
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'~' => true,
+            b'/' | b'.' => !begins_segment,
+            _ => false,
+        }
+    })
 }
 
 fn push_decoded(canonical: &mut String, byte: u8) -> Result<(), BadPath> {

@@ -168,8 +168,7 @@ fn header_map(
     let shared = Bytes::copy_from_slice(text);
     let mut headers = HeaderMap::with_capacity(fields.len());
     for field in fields {
-        let name = HeaderName::from_bytes(field.name.as_bytes())
-            .map_err(|_| httparse::Error::HeaderName)?;
+        let name = header_name(field.name)?;
         let value = match field.value.len() {
             0 => Bytes::new(),
             length => {
@@ -183,6 +182,18 @@ fn header_map(
         headers.append(name, value);
     }
     Ok(headers)
+}
+
+/// The names that nearly all responses have are found without converting them to lower case first.
+fn header_name(name: &str) -> Result<HeaderName, httparse::Error> {
+    Ok(match name {
+        "content-length" | "Content-Length" => header::CONTENT_LENGTH,
+        "content-type" | "Content-Type" => header::CONTENT_TYPE,
+        "date" | "Date" => header::DATE,
+        "server" | "Server" => header::SERVER,
+        "connection" | "Connection" => header::CONNECTION,
+        _ => HeaderName::from_bytes(name.as_bytes()).map_err(|_| httparse::Error::HeaderName)?,
+    })
 }
 
 impl BodyState {
