@@ -93,6 +93,7 @@ impl Forward<'_> {
             upload::pass(host, &self.backend.name, content, self.rule.body_bytes_max(host)).await?
         };
         let (body, whole, ending) = match content {
+            Content::Whole(whole) if whole.is_empty() => (body::empty(), Some(whole), None),
             Content::Whole(whole) => (body::full(whole.clone()), Some(whole), None),
             Content::Streamed(body, ending) => (body, None, Some(ending)),
         };

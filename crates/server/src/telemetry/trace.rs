@@ -251,13 +251,19 @@ impl Trace {
 
     /// The headers that [`Self::write`] writes.
     pub fn headers(&self, exports: bool) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
-        let mut list = Vec::new();
-        self.push_headers(&mut list, exports);
-        list.into_iter()
+        let parent = self.parent_header(exports).map(|value| (TRACEPARENT.clone(), value));
+        let state = self.state.clone().map(|value| (TRACESTATE.clone(), value));
+        let baggage = self.baggage.clone().map(|value| (BAGGAGE.clone(), value));
+        parent.into_iter().chain(state).chain(baggage)
     }
 
+    fn parent_header(&self, exports: bool) -> Option<HeaderValue> {
+        HeaderValue::from_bytes(&self.passed_on(exports).traceparent()).ok()
+    }
+
+    /// Hands over the items of [`Self::headers`] without the cost of moving them through an iterator.
     fn for_each_header(&self, exports: bool, mut take: impl FnMut(HeaderName, HeaderValue)) {
-        if let Ok(parent) = HeaderValue::from_bytes(&self.passed_on(exports).traceparent()) {
+        if let Some(parent) = self.parent_header(exports) {
             take(TRACEPARENT.clone(), parent);
         }
         if let Some(state) = &self.state {
