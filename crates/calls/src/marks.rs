@@ -42,7 +42,10 @@ pub(crate) fn is_awaited(head: &http::request::Parts, is_serial: bool) -> bool {
     static PHASE: HeaderName = HeaderName::from_static(TRANSACTION_PHASE);
     head.extensions.get::<Nested>().is_some()
         || !is_serial
-            && head.headers.get_rare(&PHASE).is_some_and(|phase| phase == "commit" || phase == "abort")
+            && head
+                .headers
+                .get_rare(&PHASE)
+                .is_some_and(|phase| phase == "commit" || phase == "abort")
 }
 
 /// An extension of the response to a call with a [`SESSION`]: a hash of the name of the instance that has answered.

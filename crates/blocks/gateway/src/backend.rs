@@ -99,7 +99,8 @@ impl Forward<'_> {
         };
         let headers = std::mem::take(&mut self.head.headers);
         let mut call = self.call(headers, body);
-        if whole.is_some() && !may_ask_for_stream(&call.headers) {
+        let has_timeout = self.rule.spec.backend_timeout.is_some();
+        if has_timeout && whole.is_some() && !may_ask_for_stream(&call.headers) {
             call.timeouts = call.timeouts.announced();
         }
 

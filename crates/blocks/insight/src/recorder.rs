@@ -4,7 +4,7 @@
 
 use crate::{
     absent_callees,
-    counts::{add_latency, push_name, push_without_ids},
+    counts::{NAME_BYTES_MAX, add_latency, push_name, push_without_ids},
     history::{self, FINEST, Increments},
     messages::{Span, SpanOutcome},
     naming::{FAILING_EDGES_MAX, Naming, OPERATIONS_MAX, OTHER, TARGETS_MAX, merge_edges},
@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     fmt,
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -43,6 +44,7 @@ const UNWRITTEN_EDGES_MAX: usize = 20_000;
 const SLOW: Duration = Duration::from_secs(1);
 /// The longest cause of a failure that is kept.
 const CAUSE_BYTES_MAX: usize = 300;
+const TRACE_ID_IN_TRACEPARENT: Range<usize> = 3..35;
 
 /// The recorder of one process.
 pub(crate) struct Recorder {
@@ -430,18 +432,23 @@ fn cause(observed: &Observation<'_>) -> String {
 }
 
 fn trace_id(observed: &Observation<'_>) -> String {
-    observed.trace.map(|trace| format!("{:032x}", trace.trace_id)).unwrap_or_default()
+    let Some(trace) = observed.trace else { return String::new() };
+    // A formatter costs twice as much.
+    str::from_utf8(&trace.traceparent()[TRACE_ID_IN_TRACEPARENT]).unwrap_or_default().to_owned()
 }
 
 fn span(app: &StorageName, observed: &Observation<'_>, now_us: u64) -> Span {
-    let (mut target, mut operation, mut subject, mut parent_instance) = Default::default();
+    let (mut target, mut subject, mut parent_instance) = Default::default();
+    // It is made of several pieces, and would grow with each.
+    let operation_bytes = observed.method.len() + " /".len() + observed.operation.len();
+    let mut operation = String::with_capacity(operation_bytes.min(NAME_BYTES_MAX));
     push_target(&mut target, observed);
     push_operation(&mut operation, observed);
     push_name(&mut subject, observed.subject);
     push_name(&mut parent_instance, observed.parent_instance);
     Span {
         trace_id: trace_id(observed),
-        app: app.to_string(),
+        app: app.as_str().to_owned(),
         kind: observed.kind,
         target,
         operation,

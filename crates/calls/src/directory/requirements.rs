@@ -43,7 +43,10 @@ impl Requirements {
         if !headers.has_rare(&REQUIREMENTS) {
             return Self::NONE;
         }
-        Self { capabilities: headers.get_all(&REQUIREMENTS).iter().cloned().collect(), ..Self::NONE }
+        Self {
+            capabilities: headers.get_all(&REQUIREMENTS).iter().cloned().collect(),
+            ..Self::NONE
+        }
     }
 
     /// The version on trial that the call is for: the one that it names, or a new one that has not won yet.

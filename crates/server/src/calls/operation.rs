@@ -11,7 +11,7 @@ use crate::{
     names,
     trace::{Trace, add_binary},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
+use http::{HeaderMap, HeaderName, Method, Response};
 use outrigger_calls::{
     Alternate, Alternates, AppProtocol, AttemptLog, Body, CallError, CallPolicy, CanonicalPath,
     HeaderEdits, Invocation, RareHeaders, ReplacedFailure, Target, Timeouts, body,

@@ -154,20 +154,23 @@ impl<'a> OutsideCall<'a> {
 
         let target = host.invoker.outbound().backend(&callee.target);
         let targets = MarkedTargets(FallbackTargets { host, trace, is_grpc });
-        let defaults = invocation(host, trace, &callee, path, None);
-        let call = Invocation {
-            target: &target,
-            method: method.clone(),
-            query: self.query,
-            headers: self.headers,
-            edits: from_outside(
-                defaults.edits,
-                self.names_host || matches!(callee.target, Target::App(_)),
-            ),
-            body: self.body,
-            timeouts: self.timeouts,
-            alternates: Some(&targets),
-            ..defaults
+        // In a block, so that the future keeps no room for the defaults.
+        let call = {
+            let defaults = invocation(host, trace, &callee, path, None);
+            Invocation {
+                target: &target,
+                method: method.clone(),
+                query: self.query,
+                headers: self.headers,
+                edits: from_outside(
+                    defaults.edits,
+                    self.names_host || matches!(callee.target, Target::App(_)),
+                ),
+                body: self.body,
+                timeouts: self.timeouts,
+                alternates: Some(&targets),
+                ..defaults
+            }
         };
 
         let answer =
