@@ -147,8 +147,12 @@ impl Space {
     ///
     /// # Errors
     /// As [`KeySpace::commit`]; never a conflict.
-    pub async fn write(&self, writes: Vec<Write>) -> Result<Committed, CommitError> {
-        self.commit(Transaction { writes, ..self.transaction() }).await
+    pub fn write(
+        &self,
+        writes: Vec<Write>,
+    ) -> impl Future<Output = Result<Committed, CommitError>> {
+        // Not an `async fn`, which would be one more future that each poll passes through.
+        self.commit(Transaction { writes, ..self.transaction() })
     }
 
     /// Like [`Space::write`], for writes that free space, directly or later; see [`Transaction::makes_room`].

@@ -41,6 +41,8 @@ impl outrigger_server::Component for StandIn {}
 #[derive(Debug, Default)]
 pub(crate) struct MoveFence {
     stand_ins: ArcSwap<Vec<Weak<StandIn>>>,
+    /// Whether there has ever been a stand-in. Most processes have none, and every read and commit asks.
+    is_used: AtomicBool,
     /// The name of the first stand-in that was found to have moved.
     moved: SetOnce<String>,
 }
@@ -50,6 +52,7 @@ impl MoveFence {
     pub(crate) fn add(&self, name: &str, key: Bytes) -> Arc<StandIn> {
         let stand_in =
             Arc::new(StandIn { name: name.to_owned(), key, unmoved_at: AtomicU64::new(0) });
+        self.is_used.store(true, Ordering::SeqCst);
         self.stand_ins.rcu(|all| {
             let in_use = all.iter().filter(|stand_in| stand_in.strong_count() > 0).cloned();
             Vec::from_iter(in_use.chain([Arc::downgrade(&stand_in)]))
@@ -72,9 +75,11 @@ impl MoveFence {
         if let Some(name) = self.moved.get() {
             return Err(refusal(name));
         }
-        let all = self.stand_ins.load();
-        // Most processes have none, and every read and commit asks.
-        Ok(if all.is_empty() { Vec::new() } else { all.iter().filter_map(Weak::upgrade).collect() })
+        Ok(self.stand_ins.load().iter().filter_map(Weak::upgrade).collect())
+    }
+
+    fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::SeqCst)
     }
 }
 
@@ -166,6 +171,9 @@ impl Fenced {
 
 impl KeySpace for Fenced {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
+        if !self.fence.is_used() {
+            return self.engine.snapshot(level);
+        }
         match self.fence.stand_ins() {
             Ok(stand_ins) if stand_ins.is_empty() => self.engine.snapshot(level),
             found => {
@@ -177,6 +185,9 @@ impl KeySpace for Fenced {
     }
 
     fn commit(&self, transaction: Transaction) -> BoxFuture<'_, Result<Committed, CommitError>> {
+        if !self.fence.is_used() {
+            return self.engine.commit(transaction);
+        }
         match self.fence.stand_ins() {
             Ok(stand_ins) if stand_ins.is_empty() => self.engine.commit(transaction),
             found => Box::pin(async move {
