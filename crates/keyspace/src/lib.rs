@@ -27,6 +27,7 @@
 #![forbid(unsafe_code)]
 
 pub mod accepted;
+mod byte_set;
 pub mod clock;
 mod commit;
 #[cfg(any(test, feature = "conformance"))]

@@ -56,7 +56,10 @@ impl Expansion<'_> {
             Write::PutStamped { prefix, suffix, value, expires_at } => {
                 let stamp = Stamp { revision: self.revision, index: self.stamped };
                 self.stamped = self.stamped.saturating_add(1);
-                let key = [&prefix[..], &stamp.to_bytes()[..], &suffix[..]].concat();
+                let mut key = Vec::with_capacity(prefix.len() + Stamp::BYTES + suffix.len());
+                key.extend_from_slice(&prefix);
+                key.extend_from_slice(&stamp.to_bytes());
+                key.extend_from_slice(&suffix);
                 self.put(key.into(), value, expires_at)
             }
         };

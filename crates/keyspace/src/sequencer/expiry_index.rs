@@ -8,7 +8,7 @@
 //! (*filling*), and the index accepts all entries meanwhile; entries evicted during filling move the horizon before
 //! them.
 
-use crate::{hashing::Hashing, limits::OVERHEAD_BYTES};
+use crate::{byte_set::ByteSet, hashing::Hashing, limits::OVERHEAD_BYTES};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
 use std::{
@@ -20,6 +20,8 @@ use std::{
 pub(super) struct ExpiryIndex {
     by_time: BTreeSet<(Wall, Arc<[u8]>)>,
     by_key: HashMap<Arc<[u8]>, Wall, Hashing>,
+    /// The [tags](table_tag) of all keys that have ever had an entry. Most tables have no expiries, so their keys are not hashed.
+    tables: ByteSet,
     /// The index is incomplete from this expiry on.
     horizon: Option<(Wall, Arc<[u8]>)>,
     /// Whether the expiries beyond the horizon are being looked up; the index accepts all entries meanwhile.
@@ -31,8 +33,7 @@ pub(super) struct ExpiryIndex {
 impl ExpiryIndex {
     /// Sets or clears when `key` expires: one entry per key, however often it is put.
     pub(super) fn set(&mut self, key: &[u8], expires_at: Option<Wall>) {
-        // Most keys never expire: if none does, this is one check of an empty map.
-        if !self.by_key.is_empty()
+        if self.tables.contains(table_tag(key))
             && let Some((key, at)) = self.by_key.remove_entry(key)
         {
             self.by_time.remove(&(at, key));
@@ -47,6 +48,7 @@ impl ExpiryIndex {
         }
 
         if let Some(at) = expires_at {
+            self.tables.insert(table_tag(key));
             // Copy: `key` may be a slice that keeps a large request alive.
             let key: Arc<[u8]> = Arc::from(key);
             self.by_time.insert((at, key.clone()));
@@ -63,7 +65,7 @@ impl ExpiryIndex {
 
     /// The indexed expiry of `key`, if any. The key may already be deleted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Wall> {
-        self.by_key.get(key).copied()
+        if self.tables.contains(table_tag(key)) { self.by_key.get(key).copied() } else { None }
     }
 
     /// The number of entries.
@@ -150,6 +152,11 @@ impl ExpiryIndex {
         });
         counted.unwrap_or(bytes)
     }
+}
+
+/// The table number of `key`, folded into a byte. Both halves of a number are small, so few tables share a tag.
+fn table_tag(key: &[u8]) -> u8 {
+    key.first_chunk().map_or(0, |[high, low]| high.rotate_left(4) ^ low)
 }
 
 /// The earlier of two horizons; `None` is later than any horizon.

@@ -1,5 +1,7 @@
 //! The lengths of the watched prefixes, by table: a changed key is looked up only with those of its own table.
 
+use crate::byte_set::ByteSet;
+
 /// The first two bytes of a key. A shorter prefix has none, and can match keys of several tables.
 type TableNumber = Option<u16>;
 
@@ -13,6 +15,16 @@ struct Length {
     bytes: usize,
     /// How many prefixes of the table have this length.
     prefixes: usize,
+    /// The last byte of each of them, and of those that have been removed.
+    last_bytes: ByteSet,
+}
+
+impl Length {
+    /// The prefix of `key` with this length, unless it is certainly not watched.
+    fn candidate<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let prefix = key.get(..self.bytes)?;
+        prefix.last().is_none_or(|last| self.last_bytes.contains(*last)).then_some(prefix)
+    }
 }
 
 /// Sorted by table and length. A list, since every written key reads it, and it is short.
@@ -25,12 +37,16 @@ impl Lengths {
     }
 
     pub(super) fn add(&mut self, prefix: &[u8]) {
-        match self.find(prefix) {
-            Ok(at) => self.0[at].prefixes += 1,
-            Err(at) => {
-                let length = Length { table: table_of(prefix), bytes: prefix.len(), prefixes: 1 };
-                self.0.insert(at, length);
-            }
+        let at = self.find(prefix).unwrap_or_else(|at| {
+            let table = table_of(prefix);
+            let last_bytes = ByteSet::default();
+            self.0.insert(at, Length { table, bytes: prefix.len(), prefixes: 0, last_bytes });
+            at
+        });
+        let length = &mut self.0[at];
+        length.prefixes += 1;
+        if let Some(last) = prefix.last() {
+            length.last_bytes.insert(*last);
         }
     }
 
@@ -49,16 +65,17 @@ impl Lengths {
 
     /// Visits each prefix of `key` that may be watched, `key` itself included.
     pub(super) fn for_each_prefix(&self, key: &[u8], mut visit: impl FnMut(&[u8])) {
-        let table = table_of(key);
-        let of_any_table = self.0.iter().take_while(|length| length.table.is_none());
-        let first = self.0.partition_point(|length| length.table < table);
-        let of_this_table =
-            self.0[first..].iter().take_while(|length| table.is_some() && length.table == table);
-        of_any_table.chain(of_this_table).for_each(|length| {
-            if let Some(prefix) = key.get(..length.bytes) {
-                visit(prefix);
+        let mut visit_table = |first: usize, table: TableNumber| {
+            for length in self.0[first..].iter().take_while(|length| length.table == table) {
+                if let Some(prefix) = length.candidate(key) {
+                    visit(prefix);
+                }
             }
-        });
+        };
+        visit_table(0, None);
+        if let table @ Some(_) = table_of(key) {
+            visit_table(self.0.partition_point(|length| length.table < table), table);
+        }
     }
 }
 
@@ -66,6 +83,16 @@ impl Lengths {
 mod tests {
     use super::Lengths;
     use proptest::{collection::vec, prelude::*};
+
+    #[test]
+    fn a_prefix_with_another_last_byte_is_not_visited() {
+        let mut lengths = Lengths::default();
+        lengths.add(b"abc");
+        lengths.add(b"abde");
+        let mut visited = Vec::new();
+        lengths.for_each_prefix(b"abcd", |prefix| visited.push(prefix.to_vec()));
+        assert_eq!(visited, [b"abc"]);
+    }
 
     proptest! {
         #[test]
