@@ -200,6 +200,8 @@ impl Committer {
         self.is_behind = matches!(reached, Ok(Advanced::Behind));
         self.fold_empty_range();
 
+        batch.results.reserve(input.commits.len());
+        batch.plans.reserve(input.commits.len());
         let mut lacks_room = matches!(reached, Ok(Advanced::LogFull(_)));
         for (bytes, queued) in input.commits.drain(..) {
             // A commit must not see a key that a reader may have seen expired. Other commits need not wait for a mass

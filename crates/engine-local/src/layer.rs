@@ -42,6 +42,9 @@ impl Cell {
 /// The memory of a cell beyond its key and value: its slot, its place in a node about half full, and two allocations.
 const CELL_OVERHEAD_BYTES: usize = 128;
 
+/// The length of a value that `Write::Add` changes.
+const COUNTER_BYTES: usize = size_of::<i64>();
+
 /// Cells in insertion order. A replaced cell stays as long as the layer does, for readers of an earlier state.
 #[derive(Debug, Default)]
 struct Arena(boxcar::Vec<(Key, Cell)>);
@@ -70,6 +73,8 @@ pub(crate) struct Layer {
     tree: Tree,
     /// Whether a range was cleared. Otherwise each extent is one key, which a read finds and a put replaces like a value.
     has_ranges: bool,
+    /// The slot of the last value that has the length of a counter, for as long as it is in the tree.
+    last_counter: Option<u32>,
     bytes: usize,
 }
 
@@ -111,6 +116,14 @@ impl Layer {
             };
         }
         self.extent_at(place, key).map(|_| None)
+    }
+
+    /// The value at `key`, if that is the counter which was written last. A busy counter is found here without a search.
+    pub(crate) fn last_counter(&self, key: &[u8]) -> Option<&Value> {
+        match self.arena.at(self.last_counter?) {
+            (known, Cell::Live(value)) if known[..] == *key => Some(value),
+            _ => None,
+        }
     }
 
     /// The extent that `key` lies in, unless the layer has no ranges.
@@ -217,12 +230,20 @@ impl Layer {
 
     fn set(&mut self, key: Key, cell: Cell) -> Place {
         self.bytes += cost(key.len(), &cell);
+        let is_counter = matches!(&cell, Cell::Live(value) if value.bytes.len() == COUNTER_BYTES);
         let slot = self.arena.push(key, cell);
-        self.tree.insert(&*self.arena, slot)
+        let place = self.tree.insert(&*self.arena, slot);
+        if is_counter {
+            self.last_counter = Some(slot);
+        } else {
+            self.last_counter.take_if(|counter| place == Place::Taken(*counter));
+        }
+        place
     }
 
     fn unset(&mut self, key: &Key) -> Option<&Cell> {
         let before = self.tree.remove(&*self.arena, key)?;
+        self.last_counter.take_if(|counter| *counter == before);
         Some(self.arena.at(before).1)
     }
 }

@@ -25,7 +25,8 @@ impl Publisher {
             drop(shared.view.send_replace(Some(Arc::new(view))));
         }
         if !batch.plans.is_empty() {
-            let changed = batch.plans.iter().flat_map(|plan| plan.changed());
+            // The newest first: a range that it has touched is not compared with the keys of older plans.
+            let changed = batch.plans.iter().rev().flat_map(|plan| plan.changed());
             let cleared = batch.plans.iter().flat_map(|plan| plan.cleared());
             shared.registry.notify(changed, cleared);
         }

@@ -139,7 +139,11 @@ impl Stack {
 
 impl Latest for Stack {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
-        Stack::get(self, key)
+        // The sequencer reads values only to add to them.
+        match self.active.last_counter(key) {
+            Some(value) => Ok(Some(value.clone())),
+            None => Stack::get(self, key),
+        }
     }
 
     fn expiry(&self, key: &[u8]) -> Result<Option<Wall>, ReadError> {

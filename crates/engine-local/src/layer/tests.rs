@@ -102,6 +102,24 @@ proptest! {
     }
 
     #[test]
+    fn the_last_counter_is_never_stale(steps in steps(60), counters: u64) {
+        let mut layer = Layer::default();
+        for (step, at) in steps.iter().zip(0..) {
+            // A value is its revision in decimal, so eight digits give it the length of a counter.
+            let is_counter = counters >> at & 1 == 1;
+            layer.apply(&plan(if is_counter { 10_000_000 + at } else { 1 + at }, step));
+            if let (Step::Put(byte), true) = (step, is_counter) {
+                prop_assert!(layer.last_counter(&[*byte]).is_some());
+            }
+            for byte in 0..40 {
+                if let Some(value) = layer.last_counter(&[byte]) {
+                    prop_assert_eq!(layer.get(&[byte]), Some(Some(value)));
+                }
+            }
+        }
+    }
+
+    #[test]
     fn a_range_yields_the_cells_that_cover_it(steps in steps(40), from in 0..45_u8, to in 0..45_u8) {
         let mut layer = Layer::default();
         for (step, revision) in steps.iter().zip(1..) {
