@@ -241,9 +241,8 @@ fn put(stored_key: Bytes, set: Set, now: Wall, stamp: HybridStamp) -> Result<Wri
     if bytes > limits::VALUE_BYTES_MAX {
         return Err(ApplyError::ValueTooLarge { key: set.key, bytes });
     }
-    // As `encode_record` does, without measuring it again.
     let mut value = Vec::with_capacity(bytes);
-    entry.encode_raw(&mut value);
+    entry.append_to(&mut value);
     Ok(Write::Put { key: stored_key, value: value.into(), expires_at: expiry(set.ttl, now) })
 }
 

@@ -6,6 +6,7 @@ use crate::api::{
     factory::{self, CacheFactory, PlainType, StoreFactory},
     leftovers::drain::{self, RelayBrokers},
     pending::Marks,
+    per_app::PerApp,
 };
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
@@ -73,7 +74,7 @@ impl ComponentTypes for StateBlock {
 
 impl Lifecycle for StateBlock {
     fn open(&self, host: &Host, space: &Space) {
-        host.part().get_or_init(|| Marks::open(space));
+        PerApp::of(host).marks.get_or_init(|| Marks::open(space));
     }
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
@@ -88,7 +89,7 @@ impl Lifecycle for StateBlock {
     }
 
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        host.part().get().into_iter().for_each(|marks: &Marks| marks.closed.cancel());
+        PerApp::of(host).marks.get().into_iter().for_each(|marks| marks.closed.cancel());
         Box::pin(cached::close_all(host))
     }
 }
@@ -143,7 +144,7 @@ impl Storage for StateBlock {
 
 impl Erasure for StateBlock {
     fn forget_quotes<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
-        api::heat::forget_hot_keys(host);
+        PerApp::of(host).heat.forget();
         Box::pin(async {})
     }
 }
@@ -196,5 +197,5 @@ impl Scaling for StateBlock {
 }
 
 fn space(host: &Host) -> Option<&Space> {
-    host.part().get().map(|marks: &Marks| &marks.space)
+    PerApp::of(host).marks.get().map(|marks| &marks.space)
 }

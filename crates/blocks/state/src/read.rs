@@ -26,12 +26,32 @@ impl Store {
     /// # Errors
     /// See [`GetError`].
     pub async fn get_at(&self, key: &str, level: Level) -> Result<Option<Item>, GetError> {
+        Ok(self.read_one_at(key, level).await?.0)
+    }
+
+    /// [`Store::read`] for one key, without its lists.
+    pub(crate) async fn read_one(
+        &self,
+        key: &str,
+        oldest: Option<u64>,
+    ) -> Result<(Option<Item>, u64), GetError> {
+        if let Some(oldest) = oldest {
+            let (item, revision) = self.read_one_at(key, Level::Local).await?;
+            if revision >= oldest {
+                return Ok((item, revision));
+            }
+        }
+        self.read_one_at(key, Level::Linearizable).await
+    }
+
+    async fn read_one_at(&self, key: &str, level: Level) -> Result<(Option<Item>, u64), GetError> {
         let stored = self.stored_key(key).map_err(GetError::Key)?;
         let snapshot = self.space().snapshot(level).await?;
-        match snapshot.get(&stored).await? {
-            Some(value) => self.item(value),
-            None => Ok(None),
-        }
+        let item = match snapshot.get(&stored).await? {
+            Some(value) => self.item(value)?,
+            None => None,
+        };
+        Ok((item, snapshot.revision()))
     }
 
     /// The values at `keys`, in their order, from one linearizable snapshot.

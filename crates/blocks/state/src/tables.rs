@@ -24,6 +24,8 @@
 use bytes::{Buf, Bytes};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
+use outrigger_server::names::JSON;
+use prost::{Message, encoding::encode_varint};
 use std::ops::Range;
 
 /// Every state entry of every region.
@@ -214,7 +216,29 @@ pub(crate) struct Entry {
     pub(crate) original_revision: u64,
 }
 
+// The number and the wire type of the fields of an `Entry`.
+const DATA: u8 = 0x0a;
+const CONTENT_TYPE: u8 = 0x12;
+const STAMP: u8 = 0x19;
+
 impl Entry {
+    /// The same as `encode_raw`, and cheaper for what a save writes.
+    pub(crate) fn append_to(&self, out: &mut Vec<u8>) {
+        if self.stamp == 0 || self.original_revision != 0 {
+            return self.encode_raw(out);
+        }
+        for (field, bytes) in [(DATA, &self.data[..]), (CONTENT_TYPE, self.content_type.as_bytes())]
+        {
+            if !bytes.is_empty() {
+                out.push(field);
+                encode_varint(bytes.len() as u64, out);
+                out.extend_from_slice(bytes);
+            }
+        }
+        out.push(STAMP);
+        out.extend_from_slice(&self.stamp.to_le_bytes());
+    }
+
     /// The same as `ENTRIES.decode`, and several times cheaper for what a save writes.
     pub(crate) fn from_stored(mut stored: Bytes) -> Result<Self, Corrupt> {
         let Some((data, content_type, stamp)) = usual_fields(&stored) else {
@@ -230,11 +254,6 @@ impl Entry {
 /// The place of the data, the content type and the stamp of an [`Entry`] that has just these fields, in this order. The content type
 /// may be missing.
 fn usual_fields(stored: &[u8]) -> Option<(Range<usize>, &str, u64)> {
-    // The number and the wire type of each field.
-    const DATA: u8 = 0x0a;
-    const CONTENT_TYPE: u8 = 0x12;
-    const STAMP: u8 = 0x19;
-
     let mut rest = stored.strip_prefix(&[DATA])?;
     let length = prost::decode_length_delimiter(&mut rest).ok()?;
     let start = stored.len() - rest.len();
@@ -245,7 +264,10 @@ fn usual_fields(stored: &[u8]) -> Option<(Range<usize>, &str, u64)> {
         rest => (&[][..], rest),
     };
     let stamp = u64::from_le_bytes(rest.strip_prefix(&[STAMP])?.try_into().ok()?);
-    Some((start..start + length, str::from_utf8(content_type).ok()?, stamp))
+    // Comparing with the usual type is cheaper than validating it.
+    let is_json = content_type == JSON.as_bytes();
+    let content_type = if is_json { JSON } else { str::from_utf8(content_type).ok()? };
+    Some((start..start + length, content_type, stamp))
 }
 
 /// What the runtimes of an app have recorded about their components.
@@ -269,14 +291,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_usual_form_is_decoded_as_any_other(
+        fn the_usual_form_is_encoded_and_decoded_as_any_other(
             data in proptest::collection::vec(any::<u8>(), 0..200),
             content_type in "|application/json|.{0,130}",
             (stamp, original_revision) in (0..3_u64, 0..2_u64),
             damage: Option<(prop::sample::Index, Option<u8>)>,
         ) {
             let entry = Entry { data: data.into(), content_type, stamp, original_revision };
-            let mut stored = entry.encode_record().to_vec();
+            let mut stored = Vec::new();
+            entry.append_to(&mut stored);
+            prop_assert_eq!(&stored, &entry.encode_record());
             if let Some((index, byte)) = damage && !stored.is_empty() {
                 let at = index.index(stored.len());
                 match byte {

@@ -5,7 +5,6 @@ use super::{
     additions::Increment,
     answers::AtRevision,
     fences::refuse_fences,
-    heat,
     operation::{find, read_class},
 };
 use crate::{Tally, codes};
@@ -175,7 +174,7 @@ async fn hot_keys(
     request: Request<'_, ListHotKeys>,
 ) -> Result<Json<HotKeyList>, Fault> {
     let store = find(x.host, x.trace, &request.path()?[0])?;
-    let ranking = heat::ranking(x.host, &store.component.name);
+    let ranking = store.hottest_keys();
     let start = store.key_start();
     let shown = ranking.into_iter().filter_map(|(key, [reads, writes])| {
         let key =

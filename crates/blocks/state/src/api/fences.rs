@@ -4,7 +4,7 @@
 //! would let a former holder write after a slip in the name. So an entry that is evidently meant as a fence is refused.
 
 use crate::codes;
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, header};
 use outrigger_coordination::Fence;
 use outrigger_locks::api::{FENCES_MAX, fence, fences};
 use outrigger_resources::spellings::nearest;
@@ -15,7 +15,6 @@ use outrigger_server::{
     names,
 };
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 
 /// The letters of `ifFence`, `If-Fence` and `if_fence`.
 const NAME: &str = "iffence";
@@ -30,9 +29,9 @@ const GUESSES: [&str; 7] = [
     "outriggeriffence",
 ];
 
-/// The fences in the metadata of one request, by their text: many items may repeat one.
+/// The fences in the metadata of one request, sorted by their text: many items may repeat one.
 #[derive(Default)]
-pub(super) struct MetadataFences(Mutex<BTreeMap<String, Fence>>);
+pub(super) struct MetadataFences(Mutex<Vec<(String, Fence)>>);
 
 impl MetadataFences {
     /// Makes the metadata entry `name` a condition of the write, if it is a fence. `is_passed_on` says that the store or subscribers get
@@ -56,13 +55,13 @@ impl MetadataFences {
         }
 
         let mut known = self.0.lock();
-        if known.contains_key(value) {
+        let Err(at) = known.binary_search_by(|(text, _)| text.as_str().cmp(value)) else {
             return Ok(());
-        }
+        };
         if known.len() == FENCES_MAX {
             return Err(malformed(&format!("a request has at most {FENCES_MAX} fences")));
         }
-        known.insert(value.to_owned(), fence(host, value)?);
+        known.insert(at, (value.to_owned(), fence(host, value)?));
         Ok(())
     }
 
@@ -73,7 +72,7 @@ impl MetadataFences {
     pub(super) fn add_to(&self, fences: &mut Vec<Fence>) {
         let known = self.0.lock();
         if !known.is_empty() {
-            fences.extend(known.values().cloned());
+            fences.extend(known.iter().map(|(_, fence)| fence.clone()));
         }
     }
 }
@@ -120,7 +119,14 @@ pub fn refuse_fences(x: &Exchange<'_>, store: &str) -> Result<(), Fault> {
 
 /// A quick test that rules out the usual headers: the name of a fence, and every name that resembles it, has an `f`.
 fn may_name_fence(name: &HeaderName) -> bool {
-    name.as_str().bytes().any(|letter| letter == b'f')
+    // Comparing with a standard name takes one step, however long it is.
+    let is_standard = name == header::HOST
+        || name == header::CONTENT_TYPE
+        || name == header::CONTENT_LENGTH
+        || name == header::USER_AGENT
+        || name == header::ACCEPT
+        || name == header::ACCEPT_ENCODING;
+    !is_standard && name.as_str().bytes().any(|letter| letter == b'f')
 }
 
 pub(super) fn is_fence_name(name: &str) -> bool {

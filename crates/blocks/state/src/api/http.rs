@@ -324,9 +324,11 @@ fn change(
     let options = item.options.unwrap_or_default();
     let consistency = check_consistency(options.consistency.as_deref())?;
     let Metadata(mut own) = item.metadata.unwrap_or_default();
-    // Before the request's metadata replaces the item's: both fences must hold.
-    store.note_fences(&own)?;
-    own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
+    if !own.is_empty() || !metadata.is_empty() {
+        // Before the request's metadata replaces the item's: both fences must hold.
+        store.note_fences(&own)?;
+        own.extend(metadata.iter().map(|(name, value)| (name.clone(), value.clone())));
+    }
 
     let concurrency = concurrency(options.concurrency.as_deref())?;
     let write_options = WriteOptions { etag: item.etag, concurrency, consistency, metadata: own };

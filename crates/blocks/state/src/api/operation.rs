@@ -1,5 +1,6 @@
 //! State operations shared by HTTP and gRPC: applies key prefix and TTL, and hands the request to the [layers].
 
+mod direct;
 mod faults;
 mod layers;
 mod shards;
@@ -11,9 +12,9 @@ use super::{
     cached::components_of,
     component::{Outbox, StateComponent},
     fences::{MetadataFences, header_fences, without_prefix},
-    heat,
     metadata::size,
-    pending::Pending,
+    pending::{Marks, Pending},
+    per_app::PerApp,
     telemetry,
 };
 use crate::{
@@ -24,7 +25,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
 use layers::{Commit, Layer, Read, STACK, STORED};
 use outrigger_coordination::Fence;
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{Deadline, Mono};
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
@@ -41,7 +42,7 @@ use outrigger_work::idempotency::Receipt;
 use shards::ShardPolicy;
 use std::{
     collections::BTreeMap,
-    fmt,
+    fmt, iter,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -57,6 +58,7 @@ pub(super) static NO_METADATA: BTreeMap<String, String> = BTreeMap::new();
 pub(super) struct StateStore<'a> {
     pub(super) host: &'a Host,
     trace: &'a Trace,
+    per_app: &'a PerApp,
     pub(super) component: Arc<StateComponent>,
     /// The cache through which the request has named it.
     pub(super) cached: Option<Arc<CachedComponent>>,
@@ -139,6 +141,7 @@ pub(super) fn find<'a>(
     let mut store = StateStore {
         host,
         trace,
+        per_app: PerApp::of(host),
         component,
         cached,
         mark,
@@ -155,7 +158,9 @@ pub(super) fn find<'a>(
         pending: Pending::default(),
         receipt: OnceLock::new(),
     };
-    store.pass_metadata(&NO_METADATA);
+    if let AnyStore::External(_) = store.component.store {
+        store.pass_metadata(&NO_METADATA);
+    }
     Ok(store)
 }
 
@@ -287,7 +292,16 @@ impl StateStore<'_> {
 
     /// Counts a use of each of these physical keys, for the list of the hottest.
     pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, is_write: bool) {
-        heat::count_uses(self.host, &self.component.name, keys, is_write);
+        self.per_app.heat.count_uses(&self.component.name, keys, is_write, self.host.world.mono());
+    }
+
+    /// The hottest physical keys, each with its reads and writes.
+    pub(super) fn hottest_keys(&self) -> Vec<(String, [u64; 2])> {
+        self.per_app.heat.ranking(&self.component.name, self.host.world.mono())
+    }
+
+    fn marks(&self) -> Option<&Marks> {
+        self.per_app.marks.get()
     }
 
     /// The store itself, for what is not cached.
@@ -371,7 +385,19 @@ impl StateStore<'_> {
 
     /// Reads one key.
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
-        self.get_through(STACK, self.physical(key)?, key, deadline).await
+        let physical = self.physical(key)?;
+        let Some(store) = self.direct() else {
+            // Boxed, so that the future of a direct read is small.
+            return Box::pin(self.get_through(STACK, physical, key, deadline)).await;
+        };
+
+        let started = self.host.world.mono();
+        self.per_app.heat.count_uses(&self.component.name, iter::once(&*physical), false, started);
+        let found = store.read_one(&physical, self.oldest).await;
+        match self.end_direct_read(key, started, found) {
+            Ok(Some(item)) if self.may_be_encrypted(&item) => self.decrypt(key, Some(item)),
+            other => other,
+        }
     }
 
     /// Reads one key, without decrypting its value.
@@ -400,7 +426,7 @@ impl StateStore<'_> {
         key: &str,
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
-        self.count_uses(std::iter::once(&*physical), false);
+        self.count_uses(iter::once(&*physical), false);
         let read = Read { keys: &[physical], single: Some(key), deadline };
         layers.read(self, read).await?.pop().unwrap_or(Ok(None))
     }
@@ -475,7 +501,7 @@ impl StateStore<'_> {
     pub(super) async fn apply_with(
         &self,
         kind: WriteKind,
-        changes: Vec<Change>,
+        mut changes: Vec<Change>,
         mut fences: Vec<Fence>,
         also: Vec<Write>,
         deadline: Deadline,
@@ -488,7 +514,16 @@ impl StateStore<'_> {
         self.check_support(&changes)?;
         let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
         let guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
-        STACK.write(self, &mut Commit { kind, changes, fences, guard, also, deadline }).await
+        let Some(store) = self.direct_for_write() else {
+            let mut commit = Commit { kind, changes, fences, guard, also, deadline };
+            // Boxed, so that the future of a direct write is small.
+            return Box::pin(STACK.write(self, &mut commit)).await;
+        };
+
+        self.encrypt(kind, &mut changes)?;
+        let started = self.host.world.mono();
+        let applied = store.apply_guarded(changes, (&fences, &guard), also, deadline).await;
+        self.end_direct_write(kind, started, applied)
     }
 
     /// Refuses a condition or a lifetime that the store would ignore, before a cache can accept it.
@@ -542,6 +577,19 @@ impl StateStore<'_> {
             });
         let started = host.world.mono();
         let result = policy.run(host, ("Statestore", name), deadline, class, attempt).await;
+        self.record(operation, started, class, result.as_ref());
+        result
+    }
+
+    /// Records an operation that has just ended.
+    fn record<T, E: fmt::Display>(
+        &self,
+        operation: &'static str,
+        started: Mono,
+        class: fn(&Result<T, E>) -> Class,
+        result: Result<&Result<T, E>, &GaveUp>,
+    ) {
+        let Self { host, component, .. } = self;
         let ok = matches!(result, Ok(Ok(_)));
         if ok {
             // An app that can use the store again must not find it listed as unreachable.
@@ -551,14 +599,13 @@ impl StateStore<'_> {
             );
         }
 
-        let failure: Option<&dyn fmt::Display> = match &result {
+        let failure: Option<&dyn fmt::Display> = match result {
             Err(gave_up) => Some(gave_up),
             Ok(answer @ Err(error)) if class(answer) != Class::Ignored => Some(error),
             Ok(_) => None,
         };
         let took = host.world.mono().since(started);
         telemetry::record(host, self.trace, component, operation, (took, ok, failure));
-        result
     }
 
     pub(super) fn physical(&self, key: &str) -> Result<String, Fault> {

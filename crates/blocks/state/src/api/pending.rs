@@ -156,9 +156,9 @@ impl Pending {
     }
 
     /// Whether the request has to look for marks.
-    pub(super) fn matters(&self, host: &Host) -> bool {
+    pub(super) fn matters(&self, marks: Option<&Marks>) -> bool {
         let are_used = |marks: &Marks| marks.are_used.load(Ordering::Relaxed);
-        self.choice.get().is_some() || host.part().get().is_some_and(are_used)
+        self.choice.get().is_some() || marks.is_some_and(are_used)
     }
 
     /// Whether it does not go on while a key is pending.
@@ -174,6 +174,7 @@ impl Pending {
     pub(super) async fn pass(
         &self,
         host: &Host,
+        marks: Option<&Marks>,
         (store, space): (&str, Option<&Space>),
         physical: &[&str],
         deadline: Deadline,
@@ -183,7 +184,7 @@ impl Pending {
         {
             return Err(malformed(&format!("onPending is fail, wait or proceed, not {other:?}")));
         }
-        let Some(marks) = host.part::<Marks>().get() else { return Ok(Passage::default()) };
+        let Some(marks) = marks else { return Ok(Passage::default()) };
         let keys: Vec<_> =
             physical.iter().filter_map(|key| mark_key(&host.namespace, store, key)).collect();
 

@@ -45,6 +45,19 @@ async fn many_keys_come_back_in_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_key_is_read_as_a_list_of_one() {
+    let (_world, store) = fresh();
+    fill(&store, &["a"]).await;
+    for key in ["a", "nope", ""] {
+        for oldest in [None, Some(0), Some(u64::MAX)] {
+            let one = store.read_one(key, oldest).await;
+            let list = store.read(&[key.to_owned()], oldest).await;
+            assert_eq!(one.map(|(item, revision)| (vec![item], revision)), list);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn regions_never_see_each_other() {
     let (_world, store) = fresh();
     let stores = ["a", "a\0", "ab", ""].map(|name| Store::new(store.space().clone(), name));

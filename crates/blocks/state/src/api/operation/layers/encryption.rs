@@ -36,7 +36,7 @@ impl<L: Layer> Layer for Encrypted<L> {
 
 impl StateStore<'_> {
     /// Unless this holds, [`Self::decrypt`] returns `item` as it is.
-    fn may_be_encrypted(&self, item: &Item) -> bool {
+    pub(in crate::api::operation) fn may_be_encrypted(&self, item: &Item) -> bool {
         self.mark.is_some()
             || self.component.encryption.is_encrypted(&item.data, item.content_type.as_deref())
     }

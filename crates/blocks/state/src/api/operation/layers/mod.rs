@@ -6,6 +6,8 @@
 //!
 //! A layer for which the component has no setting passes the request on. Encryption is outermost, so a cache and its pending writes
 //! hold only ciphertext.
+//!
+//! A request that all inner layers would pass on to an embedded store skips them. A new layer adds its condition to `direct.rs`.
 
 mod backing;
 mod by_shard;

@@ -22,7 +22,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
         loop {
             let items = self.0.read(store, read).await?;
             // Values that were the same before and after a look at the marks were free at that moment.
-            if !store.pending.matters(store.host) || earlier.as_ref() == Some(&items) {
+            if !store.pending.matters(store.marks()) || earlier.as_ref() == Some(&items) {
                 return Ok(items);
             }
             let keys = read.keys.iter().map(String::as_str).collect();
@@ -38,7 +38,7 @@ impl<L: Layer> Layer for SemanticLocks<L> {
     async fn write(&self, store: &StateStore<'_>, commit: &mut Commit) -> Result<(), Fault> {
         loop {
             let again = store.pending.waits().then(|| Box::new(commit.clone()));
-            if store.pending.matters(store.host) {
+            if store.pending.matters(store.marks()) {
                 let keys = commit.changes.iter().map(Change::key).collect();
                 commit.guard.absent = pass(store, keys, commit.deadline).await?.absent_marks;
             }
@@ -62,5 +62,7 @@ fn pass<'a>(
     deadline: Deadline,
 ) -> BoxFuture<'a, Result<Passage, Fault>> {
     let place = (&*store.component.name, store.space());
-    Box::pin(async move { store.pending.pass(store.host, place, &physical, deadline).await })
+    Box::pin(async move {
+        store.pending.pass(store.host, store.marks(), place, &physical, deadline).await
+    })
 }
