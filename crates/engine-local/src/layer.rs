@@ -19,7 +19,7 @@ mod tree;
 use bytes::Bytes;
 use outrigger_keyspace::{KeyRange, Value, sequencer::Plan};
 use std::sync::Arc;
-use tree::{Keys, Path, Place, Tree};
+use tree::{Keys, Path, Place, Route, Tree};
 
 /// A key in a layer: the smallest possible handle.
 pub(crate) type Key = Arc<[u8]>;
@@ -73,8 +73,8 @@ pub(crate) struct Layer {
     tree: Tree,
     /// Whether a range was cleared. Otherwise each extent is one key, which a read finds and a put replaces like a value.
     has_ranges: bool,
-    /// The slot of the last value that has the length of a counter, for as long as it is in the tree.
-    last_counter: Option<u32>,
+    /// The slot of the last value that has the length of a counter, for as long as it is in the tree, and where it was put.
+    last_counter: Option<(u32, Route)>,
     bytes: usize,
 }
 
@@ -120,7 +120,8 @@ impl Layer {
 
     /// The value at `key`, if that is the counter which was written last. A busy counter is found here without a search.
     pub(crate) fn last_counter(&self, key: &[u8]) -> Option<&Value> {
-        match self.arena.at(self.last_counter?) {
+        let (slot, _) = self.last_counter?;
+        match self.arena.at(slot) {
             (known, Cell::Live(value)) if known[..] == *key => Some(value),
             _ => None,
         }
@@ -232,18 +233,30 @@ impl Layer {
         self.bytes += cost(key.len(), &cell);
         let is_counter = matches!(&cell, Cell::Live(value) if value.bytes.len() == COUNTER_BYTES);
         let slot = self.arena.push(key, cell);
-        let place = self.tree.insert(&*self.arena, slot);
         if is_counter {
-            self.last_counter = Some(slot);
-        } else {
-            self.last_counter.take_if(|counter| place == Place::Taken(*counter));
+            return self.insert_counter(slot);
         }
+        let place = self.tree.insert(&*self.arena, slot);
+        self.last_counter.take_if(|(counter, _)| place == Place::Taken(*counter));
+        place
+    }
+
+    fn insert_counter(&mut self, slot: u32) -> Place {
+        if let Some((last, route)) = self.last_counter
+            && self.arena.key(last) == self.arena.key(slot)
+            && self.tree.replace(route, last, slot)
+        {
+            self.last_counter = Some((slot, route));
+            return Place::Taken(last);
+        }
+        let place = self.tree.insert(&*self.arena, slot);
+        self.last_counter = Some((slot, self.tree.last_route()));
         place
     }
 
     fn unset(&mut self, key: &Key) -> Option<&Cell> {
         let before = self.tree.remove(&*self.arena, key)?;
-        self.last_counter.take_if(|counter| *counter == before);
+        self.last_counter.take_if(|(counter, _)| *counter == before);
         Some(self.arena.at(before).1)
     }
 }

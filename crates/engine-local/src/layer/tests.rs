@@ -109,7 +109,7 @@ proptest! {
             let is_counter = counters >> at & 1 == 1;
             layer.apply(&plan(if is_counter { 10_000_000 + at } else { 1 + at }, step));
             if let (Step::Put(byte), true) = (step, is_counter) {
-                prop_assert!(layer.last_counter(&[*byte]).is_some());
+                prop_assert_eq!(layer.last_counter(&[*byte]), Some(&value(10_000_000 + at)));
             }
             for byte in 0..40 {
                 if let Some(value) = layer.last_counter(&[byte]) {

@@ -32,6 +32,28 @@ pub(super) trait Keys {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
     root: Arc<Node>,
+    last_route: Route,
+}
+
+/// The way from the root to an entry: its index in each node, as the digits of a number to the base [`NODE_MAX`], the root's lowest.
+/// Any insertion or removal can make it lead elsewhere.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Route(u64);
+
+impl Route {
+    const BASE: u64 = NODE_MAX as u64;
+
+    /// This route from one node higher, where it begins with the entry `at`.
+    fn below(self, at: usize) -> Self {
+        Self(self.0 * Self::BASE + at as u64)
+    }
+
+    /// Takes the first step off the route.
+    fn step(&mut self) -> usize {
+        let at = self.0 % Self::BASE;
+        self.0 /= Self::BASE;
+        at as usize
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -97,7 +119,8 @@ impl Tree {
 
     /// Inserts `slot` by its key. Returns what was at its place.
     pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> Place {
-        let mut inserted = Inserted { place: Place::LeafStart, split: None };
+        let mut inserted =
+            Inserted { place: Place::LeafStart, route: Route::default(), split: None };
         Arc::make_mut(&mut self.root).insert(keys, keys.key(slot), slot, &mut inserted);
         if let Some(right) = inserted.split {
             let left = std::mem::take(&mut self.root);
@@ -107,7 +130,29 @@ impl Tree {
                 root.children.push(child);
             }
         }
+        self.last_route = inserted.route;
         inserted.place
+    }
+
+    /// The route to the slot that was inserted last, unless that has split a node.
+    pub(super) fn last_route(&self) -> Route {
+        self.last_route
+    }
+
+    /// Replaces the slot `old` by `new`, which has the same key, without a search. Returns `false` if `route` does not lead to `old`.
+    pub(super) fn replace(&mut self, mut route: Route, old: u32, new: u32) -> bool {
+        let mut node = Arc::make_mut(&mut self.root);
+        while !node.children.is_empty() {
+            let Some(child) = node.children.get_mut(route.step()) else { return false };
+            node = Arc::make_mut(child);
+        }
+        match node.entries.slots[..node.entries.len].get_mut(route.step()) {
+            Some(slot) if *slot == old => {
+                *slot = new;
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Removes the slot with `key`.
@@ -169,6 +214,7 @@ impl Place {
 /// The result of an insertion into a subtree.
 struct Inserted {
     place: Place,
+    route: Route,
     /// If the node was split: the new right sibling, with the upper part of the entries.
     split: Option<Arc<Node>>,
 }
@@ -186,6 +232,7 @@ impl Node {
         if self.children.is_empty() {
             let found = self.entries.search(keys, key);
             inserted.place = self.entries.place(found);
+            inserted.route = Route::default().below(found.unwrap_or_else(|at| at));
             match found {
                 Ok(at) => self.entries.slots[at] = slot,
                 Err(at) => inserted.split = self.add(keys, at, slot, None),
@@ -204,6 +251,7 @@ impl Node {
             Err(at) => at - 1,
         };
         Arc::make_mut(&mut self.children[at]).insert(keys, key, slot, inserted);
+        inserted.route = inserted.route.below(at);
         if let Some(right) = inserted.split.take() {
             inserted.split = self.add(keys, at + 1, right.entries.slots[0], Some(right));
         }
@@ -581,6 +629,29 @@ mod tests {
                 check(&tree, &arena, &model);
             }
         }
+    }
+
+    #[test]
+    fn a_route_replaces_only_the_slot_that_it_was_made_for() {
+        let key = |number: u32| number.to_be_bytes().to_vec();
+        let mut arena: Vec<_> = (0..2_000).map(key).collect();
+        arena.extend([1_500; 3].map(key));
+        let mut tree = Tree::default();
+        for slot in 0..=2_000 {
+            tree.insert(&arena, slot);
+        }
+
+        let route = tree.last_route();
+        let earlier = tree.clone();
+        assert!(tree.replace(route, 2_000, 2_001));
+        assert_eq!(tree.find(&arena, &key(1_500)), Some(2_001));
+        assert_eq!(earlier.find(&arena, &key(1_500)), Some(2_000));
+
+        // This moves the entry within its leaf.
+        tree.remove(&arena, &key(1_499));
+        assert!(!tree.replace(route, 2_001, 2_002));
+        assert_eq!(tree.find(&arena, &key(1_500)), Some(2_001));
+        assert_eq!(tree.find(&arena, &key(1_501)), Some(1_501));
     }
 
     #[test]
