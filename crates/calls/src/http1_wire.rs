@@ -1,6 +1,7 @@
 //! The parts of HTTP/1.1 that the client and the server's fast path share: the syntax of fields, and the queue of what is to be written.
 
 use bytes::{Buf, Bytes};
+use http::{HeaderName, header};
 use std::{
     io::{self, IoSlice},
     pin::Pin,
@@ -23,6 +24,24 @@ pub fn decimal(digits: &[u8]) -> Option<u64> {
     }
     digits.iter().try_fold(0_u64, |number, digit| {
         number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
+    })
+}
+
+/// The name of a field, if it is valid. Those that nearly all messages have are found without converting them to lower case first.
+#[inline]
+#[must_use]
+pub fn header_name(name: &str) -> Option<HeaderName> {
+    Some(match name {
+        "accept" | "Accept" => header::ACCEPT,
+        "accept-encoding" | "Accept-Encoding" => header::ACCEPT_ENCODING,
+        "connection" | "Connection" => header::CONNECTION,
+        "content-length" | "Content-Length" => header::CONTENT_LENGTH,
+        "content-type" | "Content-Type" => header::CONTENT_TYPE,
+        "date" | "Date" => header::DATE,
+        "host" | "Host" => header::HOST,
+        "server" | "Server" => header::SERVER,
+        "user-agent" | "User-Agent" => header::USER_AGENT,
+        _ => HeaderName::from_bytes(name.as_bytes()).ok()?,
     })
 }
 

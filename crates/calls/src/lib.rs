@@ -33,6 +33,7 @@
 //! | `access.rs`, `path.rs` | the access list of an app, and the form of a path that it checks |
 //! | `identity.rs` | which request a call is, and which attempt |
 //! | `url_login.rs` | the user and password in a URL: sent as a header, and kept out of messages |
+//! | `http1_wire.rs` | the parts of HTTP/1.1 that the server uses too |
 //! | `rare_headers.rs` | [`RareHeaders`]: cheap look-ups of headers that most requests do not have |
 //! | `marks.rs` | the headers of calls from a gateway, of sessions, versions and upgrades |
 //!

@@ -49,8 +49,7 @@ impl WebServer {
         requests: Arc<RequestCount>,
         handler: Box<Handler>,
     ) -> BoxFuture<'static, ()> {
-        let answer =
-            move |request: Request<Incoming>| announcing_close(request, &*handler);
+        let answer = move |request: Request<Incoming>| announcing_close(request, &*handler);
         let service = service(requests, answer);
         let connection =
             self.builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();

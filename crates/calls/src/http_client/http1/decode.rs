@@ -4,6 +4,7 @@
 //! or at least ends the connection.
 
 use super::error::Http1Error;
+use crate::http1_wire::{LINE_END, decimal, header_name, list_items};
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
@@ -16,7 +17,6 @@ const HEADERS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// The limit of all trailers, and of the line that begins a chunk.
 const TRAILER_BYTES_MAX: usize = 16 * 1024;
-const LINE_END: &[u8] = b"\r\n";
 
 /// What comes next in the body of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ struct Framing {
 
 impl Framing {
     fn note(&mut self, name: &HeaderName, value: &[u8]) {
-        let items = || value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+        let items = || list_items(value);
         if name == header::CONTENT_LENGTH {
             // It may be repeated, if always with the same number.
             for length in items().map(decimal) {
@@ -97,16 +97,6 @@ impl Framing {
             self.is_chunked.is_some() && (self.length.is_some() || self.has_invalid_length);
         !self.says_close && !is_ambiguous && (self.says_keep_alive || !is_http_10)
     }
-}
-
-/// Unlike `str::parse`, it takes no sign.
-fn decimal(digits: &[u8]) -> Option<u64> {
-    if digits.is_empty() {
-        return None;
-    }
-    digits.iter().try_fold(0_u64, |number, digit| {
-        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?.into())
-    })
 }
 
 /// Takes the head of the final response from `input`, and skips interim ones. `None` until all of it has arrived.
@@ -168,7 +158,7 @@ fn header_map(
     let shared = Bytes::copy_from_slice(text);
     let mut headers = HeaderMap::with_capacity(fields.len());
     for field in fields {
-        let name = header_name(field.name)?;
+        let name = header_name(field.name).ok_or(httparse::Error::HeaderName)?;
         let value = match field.value.len() {
             0 => Bytes::new(),
             length => {
@@ -182,18 +172,6 @@ fn header_map(
         headers.append(name, value);
     }
     Ok(headers)
-}
-
-/// The names that nearly all responses have are found without converting them to lower case first.
-fn header_name(name: &str) -> Result<HeaderName, httparse::Error> {
-    Ok(match name {
-        "content-length" | "Content-Length" => header::CONTENT_LENGTH,
-        "content-type" | "Content-Type" => header::CONTENT_TYPE,
-        "date" | "Date" => header::DATE,
-        "server" | "Server" => header::SERVER,
-        "connection" | "Connection" => header::CONNECTION,
-        _ => HeaderName::from_bytes(name.as_bytes()).map_err(|_| httparse::Error::HeaderName)?,
-    })
 }
 
 impl BodyState {

@@ -71,7 +71,7 @@ macro_rules! any_case {
                         mut map: A,
                     ) -> Result<$name<'de>, A::Error> {
                         let mut read = $name::default();
-                        while let Some(name) = map.next_key::<std::borrow::Cow<'_, str>>()? {
+                        while let Some($crate::http::json::FieldName(name)) = map.next_key()? {
                             $(if name.eq_ignore_ascii_case($json) $(|| name.eq_ignore_ascii_case($alias))? {
                                 read.$field = map.next_value()?;
                                 continue;
@@ -91,6 +91,12 @@ macro_rules! any_case {
     };
 }
 pub use any_case;
+
+/// The name of a field, for [`any_case!`]. A bare `Cow` would always be copied.
+#[doc(hidden)]
+#[derive(serde::Deserialize)]
+#[serde(transparent)]
+pub struct FieldName<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 /// Any JSON value. A user's value, whose numbers must keep their digits, is a `RawValue` instead.
 pub type Any = Value;

@@ -3,9 +3,9 @@
 //! Where one request ends decides where the next begins. So only one way to say that is accepted: at most one `Content-Length`, all digits.
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
 use httparse::Status;
-use outrigger_calls::http1_wire::decimal;
+use outrigger_calls::http1_wire::{decimal, header_name};
 use std::mem::MaybeUninit;
 
 /// The limits of a plain head. Those of every listener are at least as high.
@@ -45,7 +45,7 @@ pub(super) fn head(received: &Bytes, mut headers: HeaderMap) -> Option<Head> {
     let mut length = None;
     headers.try_reserve(parsed.headers.len()).ok()?;
     for field in &*parsed.headers {
-        let name = HeaderName::from_bytes(field.name.as_bytes()).ok()?;
+        let name = header_name(field.name)?;
         match name {
             header::TRANSFER_ENCODING | header::EXPECT | header::UPGRADE | header::TE => {
                 return None;

@@ -35,6 +35,7 @@ pub(crate) use samples::write_samples;
 use crate::{
     observation::{EdgeKind, Observation, Observer},
     outages::Outages,
+    request::shown_path,
     type_map::TypeMap,
 };
 use arc_swap::ArcSwapOption;
