@@ -17,7 +17,7 @@ pub use bulk::{BulkEntry, bulk};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use new::{Data, NewEnvelope};
+use new::{Data, NewEnvelope, Text};
 use outrigger_kernel::Wall;
 use outrigger_resources::json::without_bom;
 use outrigger_resources::spellings;
@@ -31,6 +31,8 @@ use text::{end_of_plain_string, end_of_value, write_string, write_time};
 
 /// The content type of an envelope.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
+/// The content type of most payloads.
+const JSON: &str = "application/json";
 /// Most envelopes have no more members than this.
 const USUAL_MEMBERS: usize = 16;
 
@@ -74,7 +76,7 @@ impl Form {
             "application/sql",
             "application/x-ndjson",
         ];
-        if content_type == "application/json" {
+        if content_type == JSON {
             return Self::Json;
         }
 
@@ -142,21 +144,43 @@ impl Names {
         data: &Bytes,
         metadata: &BTreeMap<String, String>,
     ) -> Result<Bytes, EnvelopeError> {
+        self.wrap_with(origin, Text::Any, content_type, data, metadata)
+    }
+
+    /// The same for an `origin` whose id and `traceparent` the runtime has generated, so that they need no escapes.
+    pub(crate) fn wrap_generated(
+        &self,
+        origin: &Origin<'_>,
+        content_type: &str,
+        data: &Bytes,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Bytes, EnvelopeError> {
+        self.wrap_with(origin, Text::Plain, content_type, data, metadata)
+    }
+
+    fn wrap_with<'a>(
+        &self,
+        origin: &Origin<'a>,
+        id_text: fn(&'a str) -> Text<'a>,
+        content_type: &str,
+        data: &Bytes,
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Bytes, EnvelopeError> {
         if is_content_type(content_type, CONTENT_TYPE) {
             return self.complete(origin, data);
         }
 
         let content_type = if content_type.is_empty() { "text/plain" } else { content_type };
         let mut out = NewEnvelope {
-            id: origin.id,
+            id: id_text(origin.id),
             source: self.source(origin),
             r#type: &self.event_type,
-            datacontenttype: content_type,
+            datacontenttype: if content_type == JSON { Text::Plain(JSON) } else { Text::Any(content_type) },
             time: Some(origin.time),
             topic: origin.topic,
             pubsubname: origin.broker,
             // Also when empty: the event types of apps have it as a required field.
-            tracestate: Some(origin.trace_state.unwrap_or_default()),
+            tracestate: Some(origin.trace_state.map(Text::Any).unwrap_or_default()),
             baggage: origin.baggage,
             expiration: origin.expires_at,
             ..NewEnvelope::default()
@@ -167,18 +191,18 @@ impl Names {
         for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
             let key = key.to_ascii_lowercase();
             match &*key {
-                "cloudevent.id" => out.id = value,
+                "cloudevent.id" => out.id = Text::Any(value),
                 "cloudevent.source" => out.source = value,
                 "cloudevent.type" => out.r#type = value,
                 "cloudevent.subject" => out.subject = Some(value),
-                "cloudevent.traceid" => trace_id = Some(&**value),
-                "cloudevent.traceparent" => out.traceparent = Some(value),
-                "cloudevent.tracestate" => out.tracestate = Some(value),
+                "cloudevent.traceid" => trace_id = Some(Text::Any(value)),
+                "cloudevent.traceparent" => out.traceparent = Some(Text::Any(value)),
+                "cloudevent.tracestate" => out.tracestate = Some(Text::Any(value)),
                 _ => others.extend(extension(&key).map(|name| (name.to_owned(), value))),
             }
         }
 
-        out.traceparent = out.traceparent.or(trace_id).or(origin.trace_parent);
+        out.traceparent = out.traceparent.or(trace_id).or(origin.trace_parent.map(id_text));
         let json = out.around(&embedded(Form::of(content_type), data)?);
         if others.is_empty() {
             return Ok(json);
@@ -193,10 +217,10 @@ impl Names {
     #[must_use]
     pub fn wrap_raw(&self, id: &str, topic: &str, broker: &str, data: &[u8]) -> Bytes {
         let out = NewEnvelope {
-            id,
+            id: Text::Any(id),
             source: &self.source,
             r#type: &self.event_type,
-            datacontenttype: "application/octet-stream",
+            datacontenttype: Text::Plain("application/octet-stream"),
             topic,
             pubsubname: broker,
             ..NewEnvelope::default()

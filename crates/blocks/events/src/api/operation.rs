@@ -526,13 +526,17 @@ impl<'a> Topic<'a> {
         };
         let raw = is_raw(&event.metadata).map_err(invalid_metadata)?;
         let now = self.host.world.wall();
-        let parent = trace.passed_on(self.host.telemetry.exports()).to_string();
+        let parent = trace.passed_on(self.host.telemetry.exports()).traceparent();
+        let parent = str::from_utf8(&parent).expect("a traceparent is ASCII");
         let baggage = trace.baggage.as_ref().and_then(|baggage| baggage.to_str().ok());
         let NewMessage { data, content_type, mut metadata, .. } = event;
         let is_event = envelope::is_content_type(&content_type, envelope::CONTENT_TYPE);
         let event = if is_event { Envelope::parse(&data).ok() } else { None };
-        let mut delivery_options =
-            self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?;
+        let mut delivery_options = if metadata.is_empty() && event.is_none() {
+            NewMessage::default()
+        } else {
+            self.delivery_options(&metadata, event.as_ref(), now).map_err(invalid_metadata)?
+        };
         delivery_options.removes =
             !delivery_options.key.is_empty() && is_empty(&data, event.as_ref());
 
@@ -551,7 +555,7 @@ impl<'a> Topic<'a> {
 
         if raw {
             // Without an envelope the trace context goes into the metadata.
-            metadata.entry(names::TRACEPARENT.to_owned()).or_insert(parent);
+            metadata.entry(names::TRACEPARENT.to_owned()).or_insert_with(|| parent.to_owned());
             for (name, text) in [(names::TRACESTATE, trace.state_text()), (names::BAGGAGE, baggage)]
             {
                 if let Some(text) = text {
@@ -567,7 +571,7 @@ impl<'a> Topic<'a> {
             source: &self.host.app_id,
             topic: &self.name,
             broker: &self.component.name,
-            trace_parent: Some(&parent),
+            trace_parent: Some(parent),
             trace_state: trace.state_text(),
             baggage,
             time: now,
@@ -579,7 +583,7 @@ impl<'a> Topic<'a> {
             },
         };
 
-        let wrapped = envelope_names(self.host).wrap(&origin, &content_type, &data, &metadata);
+        let wrapped = envelope_names(self.host).wrap_generated(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
         let data = correlation::apply(baggage, data);
         let content_type = envelope::CONTENT_TYPE.into();

@@ -9,20 +9,34 @@ use serde_json::value::RawValue;
 /// The usual attributes fit into this.
 const ATTRIBUTES_BYTES: usize = 512;
 
+/// The value of an attribute.
+#[derive(Clone, Copy)]
+pub(super) enum Text<'a> {
+    Any(&'a str),
+    /// It is known to need no escapes.
+    Plain(&'a str),
+}
+
+impl Default for Text<'_> {
+    fn default() -> Self {
+        Self::Plain("")
+    }
+}
+
 /// The members of a new envelope, in their order.
 #[derive(Default)]
 pub(super) struct NewEnvelope<'a> {
-    pub(super) id: &'a str,
+    pub(super) id: Text<'a>,
     pub(super) source: &'a str,
     pub(super) r#type: &'a str,
-    pub(super) datacontenttype: &'a str,
+    pub(super) datacontenttype: Text<'a>,
     pub(super) subject: Option<&'a str>,
     pub(super) time: Option<Wall>,
     pub(super) topic: &'a str,
     pub(super) pubsubname: &'a str,
     /// Also written as `traceid`, its older name, which older consumers look for.
-    pub(super) traceparent: Option<&'a str>,
-    pub(super) tracestate: Option<&'a str>,
+    pub(super) traceparent: Option<Text<'a>>,
+    pub(super) tracestate: Option<Text<'a>>,
     pub(super) baggage: Option<&'a str>,
     pub(super) expiration: Option<Wall>,
 }
@@ -62,17 +76,17 @@ impl NewEnvelope<'_> {
     }
 
     fn write_attributes(&self, out: &mut Vec<u8>) {
-        put_text(r#"{"id":"#, Some(self.id), out);
+        put(r#"{"id":"#, Some(self.id), out);
         put_text(r#","source":"#, Some(self.source), out);
         put_text(r#","type":"#, Some(self.r#type), out);
-        put_text(r#","specversion":"1.0","datacontenttype":"#, Some(self.datacontenttype), out);
+        put(r#","specversion":"1.0","datacontenttype":"#, Some(self.datacontenttype), out);
         put_text(r#","subject":"#, self.subject, out);
         put_time(r#","time":"#, self.time, out);
         put_text(r#","topic":"#, Some(self.topic), out);
         put_text(r#","pubsubname":"#, Some(self.pubsubname), out);
-        put_text(r#","traceid":"#, self.traceparent, out);
-        put_text(r#","traceparent":"#, self.traceparent, out);
-        put_text(r#","tracestate":"#, self.tracestate, out);
+        put(r#","traceid":"#, self.traceparent, out);
+        put(r#","traceparent":"#, self.traceparent, out);
+        put(r#","tracestate":"#, self.tracestate, out);
         put_text(r#","baggage":"#, self.baggage, out);
         put_time(r#","expiration":"#, self.expiration, out);
     }
@@ -80,11 +94,18 @@ impl NewEnvelope<'_> {
 
 /// Writes a member, if it has a value. `lead` is the JSON up to that.
 #[inline]
-fn put_text(lead: &str, text: Option<&str>, out: &mut Vec<u8>) {
-    if let Some(text) = text {
-        out.extend_from_slice(lead.as_bytes());
-        write_string(text, out);
+fn put(lead: &str, text: Option<Text<'_>>, out: &mut Vec<u8>) {
+    let Some(text) = text else { return };
+    out.extend_from_slice(lead.as_bytes());
+    match text {
+        Text::Any(text) => write_string(text, out),
+        Text::Plain(text) => write_plain_string(text.as_bytes(), out),
     }
+}
+
+#[inline]
+fn put_text(lead: &str, text: Option<&str>, out: &mut Vec<u8>) {
+    put(lead, text.map(Text::Any), out);
 }
 
 #[inline]

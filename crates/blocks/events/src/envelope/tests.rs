@@ -497,3 +497,20 @@ fn the_compact_form_is_read_like_any_other() {
         }
     }
 }
+
+#[test]
+fn only_generated_ids_are_spared_the_search_for_escapes() {
+    let names = Names { event_type: "t".to_owned(), source: "s".to_owned() };
+    let data = Bytes::from_static(b"1");
+    let odd = "a\"\\\n";
+    for name in ["other", "id", "traceid", "traceparent", "tracestate"] {
+        let metadata = BTreeMap::from([(format!("cloudevent.{name}"), odd.to_owned())]);
+        let generated = names.wrap_generated(&origin(), "application/json", &data, &metadata).unwrap();
+        assert_eq!(generated, names.wrap(&origin(), "application/json", &data, &metadata).unwrap());
+        assert_eq!(Envelope::parse(&generated).unwrap().text(name).as_deref(), Some(odd), "{name}");
+    }
+
+    let given = Origin { id: odd, trace_parent: Some(odd), ..origin() };
+    let event = Envelope::parse(&names.wrap(&given, odd, &data, &BTreeMap::new()).unwrap()).unwrap();
+    assert_eq!([event.id(), event.trace_parent().unwrap(), event.content_type()], [odd; 3]);
+}
