@@ -1,6 +1,6 @@
 //! The metrics of publishing and delivery. The names are those that existing dashboards query.
 
-use outrigger_server::metrics::{AppMetrics, LabelNames, LabelValue, of_component};
+use outrigger_server::{Host, metrics::{AppMetrics, AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component}};
 use std::{sync::Arc, time::Duration};
 
 const EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
@@ -38,16 +38,51 @@ impl Outcome {
     }
 }
 
-pub(crate) fn published(
-    metrics: &AppMetrics,
-    component: &Arc<str>,
-    topic: &str,
-    ok: bool,
-    took: Duration,
-) {
-    let families: &Families = metrics.families();
-    let labels = [component.into(), ok.into(), LabelValue::shared(topic)];
-    metrics.timed(&families.egress, &families.egress_latency, labels, took);
+/// The count and the latencies of one set of labels. Finding them costs ten times as much as recording, so callers keep them.
+#[derive(Debug)]
+pub(crate) struct Series {
+    count: AtomicCounter,
+    latency: AtomicHistogram,
+}
+
+impl Series {
+    /// Those of the single deliveries that have this `outcome`.
+    pub(crate) fn of_deliveries(metrics: &AppMetrics, component: &Arc<str>, topic: &Arc<str>, outcome: Outcome) -> Self {
+        let families: &Families = metrics.families();
+        let labels = ingress_labels(component, topic, outcome);
+        Self {
+            count: families.ingress.of(metrics.labels(), labels.clone()),
+            latency: families.ingress_latency.of(metrics.labels(), labels),
+        }
+    }
+
+    fn of_publishes(metrics: &AppMetrics, component: &Arc<str>, topic: &Arc<str>, ok: bool) -> Self {
+        let families: &Families = metrics.families();
+        let labels = [component.into(), ok.into(), topic.into()];
+        Self {
+            count: families.egress.of(metrics.labels(), labels.clone()),
+            latency: families.egress_latency.of(metrics.labels(), labels),
+        }
+    }
+
+    pub(crate) fn record(&self, took: Duration) {
+        self.count.add(1);
+        self.latency.observe(took);
+    }
+}
+
+/// The series of an app's single publishes, by component, topic and success.
+type PublishSeries = Handles<(Arc<str>, Arc<str>, bool), Series>;
+
+pub(crate) fn published(host: &Host, component: &Arc<str>, topic: &Arc<str>, ok: bool, took: Duration) {
+    let known = host.part().get_or_init(PublishSeries::default);
+    let make = || Series::of_publishes(&host.metrics, component, topic, ok);
+    known.with((Arc::clone(component), Arc::clone(topic), ok), make, |series| series.record(took));
+}
+
+fn ingress_labels(component: &Arc<str>, topic: &Arc<str>, outcome: Outcome) -> [LabelValue; 4] {
+    let word = outcome.word();
+    [component.into(), word.into(), word.into(), topic.into()]
 }
 
 pub(crate) fn bulk_published(
@@ -73,8 +108,7 @@ pub(crate) fn delivered(
     took: Duration,
 ) {
     let families: &Families = metrics.families();
-    let word = outcome.word();
-    let labels = [component.into(), word.into(), word.into(), topic.into()];
+    let labels = ingress_labels(component, topic, outcome);
     metrics.timed(&families.ingress, &families.ingress_latency, labels, took);
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn has_date(metadata: &BTreeMap<String, String>) -> bool {
 pub struct Topic<'a> {
     host: &'a Host,
     pub(super) component: Arc<PubsubComponent>,
-    pub(super) name: String,
+    pub(super) name: Arc<str>,
     /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
     is_http: bool,
     /// The request's idempotency key, if its commit is to store it.
@@ -137,7 +137,7 @@ impl<'a> Topic<'a> {
         let topic = Self {
             host,
             component: find(host, pubsub)?,
-            name: name.to_owned(),
+            name: name.into(),
             is_http: false,
             receipt: OnceLock::new(),
         };
@@ -162,7 +162,7 @@ impl<'a> Topic<'a> {
     }
 
     fn of_other_kind(&self, wants_streams: bool) -> Fault {
-        let name = &self.name;
+        let name = &*self.name;
         let pubsub = &self.component.name;
         let message = if wants_streams {
             format!("{pubsub} does not list the topic {name} in its setting streams")
@@ -178,7 +178,7 @@ impl<'a> Topic<'a> {
     async fn check_kind(&self) -> Result<(), Fault> {
         let AnyBroker::Embedded(broker) = &self.component.broker else { return Ok(()) };
         match broker.kept.contains(&self.name).await {
-            Ok(true) if !self.component.streams.contains(&self.name) => {
+            Ok(true) if !self.component.streams.contains(&*self.name) => {
                 Err(self.of_other_kind(false))
             }
             Ok(_) => Ok(()),
@@ -281,7 +281,7 @@ impl<'a> Topic<'a> {
     fn record_one(&self, types: &EventTypes, trace: &Trace, took: Duration, fault: Option<&Fault>) {
         self.observe(types, trace, took, fault);
         metrics::published(
-            &self.host.metrics,
+            self.host,
             &self.component.name,
             &self.name,
             fault.is_none(),
@@ -344,7 +344,7 @@ impl<'a> Topic<'a> {
         self.check_kind().await?;
         let mismatch = |error: Mismatch| match &error {
             Mismatch::Store(fault) => self.failed(&error).of_store(fault),
-            _ => self.fault(&codes::PUBSUB_SCHEMA, error.to_string()).with("topic", &self.name),
+            _ => self.fault(&codes::PUBSUB_SCHEMA, error.to_string()).with("topic", &*self.name),
         };
         let mut version = None;
         let subject = match Checker::of(self.host) {
@@ -368,7 +368,7 @@ impl<'a> Topic<'a> {
                 Some(declared) => Some(declared.to_owned()),
                 None => {
                     schema_check::recorded_version(envelope, &self.name, is_old).map_err(|why| {
-                        self.fault(&codes::PUBSUB_SCHEMA, why.to_string()).with("topic", &self.name)
+                        self.fault(&codes::PUBSUB_SCHEMA, why.to_string()).with("topic", &*self.name)
                     })?
                 }
             };
@@ -679,7 +679,7 @@ impl<'a> Topic<'a> {
     }
 
     fn failed(&self, error: &dyn fmt::Display) -> Fault {
-        let topic = &self.name;
+        let topic = &*self.name;
         let name = &self.component.name;
         let message = format!("could not publish to topic {topic} in pubsub {name}: {error}");
         self.fault(&codes::PUBSUB_PUBLISH, message)

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     Delivery, Verdict,
     api::{PubsubComponent, event_types, observed},
-    metrics::{self, Outcome},
+    metrics::{self, Outcome, Series},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
@@ -107,6 +107,8 @@ pub(super) struct Context {
     state: PolicyState,
     /// Records the policy's metrics, if there is a policy.
     watch: Option<Arc<dyn Watch>>,
+    /// The metrics of acknowledged events, from the first on.
+    acked: OnceLock<Series>,
     /// When a failure of the app was last logged.
     failure_logged_at: Mutex<Option<Mono>>,
     /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
@@ -147,6 +149,7 @@ impl Context {
             policy,
             state,
             watch,
+            acked: OnceLock::new(),
             failure_logged_at: Mutex::default(),
             leaving: CancellationToken::new(),
             absence: None,
@@ -165,6 +168,7 @@ impl Context {
             state: PolicyState::new(&policy),
             policy,
             watch: None,
+            acked: OnceLock::new(),
             failure_logged_at: Mutex::default(),
             leaving: CancellationToken::new(),
             absence: None,
@@ -442,13 +446,17 @@ impl Context {
     fn end(&self, span: Span, verdicts: &[Verdict]) {
         let metrics = &self.target.metrics;
         let took = span.started.elapsed(self.world());
-        if let [verdict] = verdicts
-            && !self.bulk
-        {
-            metrics::delivered(metrics, &self.pubsub, &self.topic, outcome(verdict), took);
-        } else {
-            let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
-            metrics::bulk_delivered(metrics, &self.pubsub, &self.topic, &outcomes, took);
+        let Self { pubsub, topic, .. } = self;
+        match verdicts {
+            [Verdict::Ack] if !self.bulk => {
+                let series = || Series::of_deliveries(metrics, pubsub, topic, Outcome::Success);
+                self.acked.get_or_init(series).record(took);
+            }
+            [verdict] if !self.bulk => metrics::delivered(metrics, pubsub, topic, outcome(verdict), took),
+            _ => {
+                let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
+                metrics::bulk_delivered(metrics, pubsub, topic, &outcomes, took);
+            }
         }
 
         if span.trace.context.sampled {
