@@ -20,10 +20,11 @@ use crate::{
     writes::{append, count, exists, referrers, urgent},
 };
 use foldhash::fast::RandomState;
-use outrigger_kernel::{Deadline, Mono, logical, within};
-use outrigger_keyspace::{Record, Space, Stamp, Write};
+use outrigger_kernel::{Deadline, Mono, Wall, logical, within};
+use outrigger_keyspace::{Committed, Record, Space, Stamp, Write};
 use outrigger_work::idempotency::Receipt;
 use parking_lot::Mutex;
+use prepared::{is_simple, simple_writes};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
@@ -96,9 +97,7 @@ impl Publisher {
         } else {
             let writes = std::mem::take(&mut prepared.writes);
             let writes = prepared.finish_writes(writes, announce);
-            let world = &**self.space.world();
-            let commit = within(world, deadline, self.space.write(writes)).await;
-            let commit = commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??;
+            let commit = self.commit(writes, deadline).await?;
             (0..message_count).map(|index| commit.stamp(index)).collect()
         };
         if announce && !places.is_empty() {
@@ -109,6 +108,34 @@ impl Publisher {
             Box::pin(self.delayed.settle(topic, dues)).await;
         }
         Ok(places)
+    }
+
+    /// The keys of `topic`, if publishing `message` at `now` only has to append it, as for most messages. Then
+    /// [`Publisher::append`] does what [`Publisher::publish`] would, in fewer steps.
+    pub(crate) fn keys_to_append(&self, topic: &str, message: &NewMessage, now: Wall) -> Option<Arc<TopicKeys>> {
+        let only_appends = is_simple(message)
+            && self.claim_checks.threshold_bytes().is_none_or(|bytes| message.data.len() <= bytes)
+            && !self.delayed.may_overtake(std::slice::from_ref(message), now)
+            && self.dispatchers.keeps(topic);
+        // The names of a known topic and of its broker have been checked.
+        only_appends.then(|| self.known_topics.get(topic))?
+    }
+
+    /// Publishes a message for which [`Publisher::keys_to_append`] has returned `keys`.
+    pub(crate) async fn append(
+        &self,
+        keys: &TopicKeys,
+        message: NewMessage,
+        now: Wall,
+        deadline: Deadline,
+    ) -> Result<(), PublishError> {
+        let now = logical::stamp(&**self.space.world(), now);
+        self.commit(simple_writes(keys, message, now)?, deadline).await.map(drop)
+    }
+
+    async fn commit(&self, writes: Vec<Write>, deadline: Deadline) -> Result<Committed, PublishError> {
+        let commit = within(&**self.space.world(), deadline, self.space.write(writes)).await;
+        Ok(commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??)
     }
 
     /// See [`crate::Broker::plan`].

@@ -2,7 +2,7 @@
 
 use super::operation::{NotPublished, Topic};
 use crate::{AnyBroker, NewMessage};
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_keyspace::Space;
 use outrigger_server::{
     errors::Fault,
@@ -24,8 +24,12 @@ impl Topic<'_> {
         (key, event): (Option<Box<RequestKey>>, NewMessage),
         trace: &'a Trace,
         deadline: Deadline,
-    ) -> impl Future<Output = Result<(), Fault>> + Send {
-        once(key, (self.space(), &self.receipt), deadline, |due| self.publish(event, trace, due))
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        if key.is_none() {
+            return self.publish(event, trace, deadline);
+        }
+        let publish = move |due| self.publish(event, trace, due);
+        Box::pin(once(key, (self.space(), &self.receipt), deadline, publish))
     }
 
     /// The same for several events.

@@ -16,6 +16,8 @@ use crate::{
     envelope::{self, Envelope, EnvelopeError, Origin},
     message::PUBLISHER,
     metrics,
+    publish::Publisher,
+    tables::TopicKeys,
 };
 use bytes::Bytes;
 use http::StatusCode;
@@ -227,16 +229,30 @@ impl<'a> Topic<'a> {
             }
 
             let types = EventTypes::of(std::slice::from_ref(&event));
-            let message = self.checked(event, trace, Self::invalid_event).await?;
-            let (result, took) = self.append(vec![message], deadline).await;
-            self.record_one(
-                &types,
-                trace,
-                took,
-                result.as_ref().err().map(|failure| &failure.fault),
-            );
-            result.map_err(|failure| failure.fault)
+            let version = self.schema_version(&event).await?;
+            let now = self.host.world.wall();
+            let message = self.versioned((event, version), trace, now, Self::invalid_event)?;
+            let (result, took) = if let Some((publisher, keys)) = self.shortcut(&message, now) {
+                let started = self.host.world.mono();
+                let result = publisher.append(&keys, message, now, deadline).await;
+                let result = result.map_err(|error| self.not_published(&error));
+                (result, self.host.world.mono().since(started))
+            } else {
+                let (result, took) = Box::pin(self.append(vec![message], deadline)).await;
+                (result.map_err(|failure| failure.fault), took)
+            };
+            self.record_one(&types, trace, took, result.as_ref().err());
+            result
         })
+    }
+
+    /// Where `message` can be appended directly: no policy or idempotency key applies, and it needs nothing else of the broker.
+    fn shortcut(&self, message: &NewMessage, now: Wall) -> Option<(&Publisher, Arc<TopicKeys>)> {
+        let AnyBroker::Embedded(broker) = &self.component.broker else { return None };
+        if !self.component.outbound.is_idle() || self.receipt.get().is_some() {
+            return None;
+        }
+        Some((&broker.publisher, broker.publisher.keys_to_append(&self.name, message, now)?))
     }
 
     /// The broker that has the topic.
@@ -341,6 +357,12 @@ impl<'a> Topic<'a> {
         trace: &Trace,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
+        let version = self.schema_version(&event).await?;
+        self.versioned((event, version), trace, self.host.world.wall(), refused)
+    }
+
+    /// Checks that the topic takes `event`. Returns the version of the schema that it matches, if that is to be recorded.
+    async fn schema_version(&self, event: &NewMessage) -> Result<Option<u32>, Fault> {
         self.check_kind().await?;
         let mismatch = |error: Mismatch| match &error {
             Mismatch::Store(fault) => self.failed(&error).of_store(fault),
@@ -359,10 +381,10 @@ impl<'a> Topic<'a> {
         };
 
         if let Some(subject) = subject.map_err(mismatch)?
-            && !self.is_tombstone(&event)
+            && !self.is_tombstone(event)
         {
             let is_old = |text: &str| subject.upcasts() && text.parse() != Ok(subject.version());
-            let envelope = schema_check::envelope_of(&event);
+            let envelope = schema_check::envelope_of(event);
             let envelope = envelope.as_ref();
             let declared = match find_entry(&event.metadata, names::SCHEMA_VERSION) {
                 Some(declared) => Some(declared.to_owned()),
@@ -386,8 +408,18 @@ impl<'a> Topic<'a> {
                 checked => checked.map_err(mismatch)?,
             };
         }
+        Ok(version)
+    }
 
-        let mut message = self.message(event, trace, refused)?;
+    /// Builds the message to store for an event and its schema version.
+    fn versioned(
+        &self,
+        (event, version): (NewMessage, Option<u32>),
+        trace: &Trace,
+        now: Wall,
+        refused: fn(&Self, &EnvelopeError) -> Fault,
+    ) -> Result<NewMessage, Fault> {
+        let mut message = self.message(event, trace, now, refused)?;
         if !message.metadata.is_empty() {
             // The version that the publisher declared is never stored, only the checked one.
             message.metadata.retain(|name, _| !name.eq_ignore_ascii_case(names::SCHEMA_VERSION));
@@ -518,6 +550,7 @@ impl<'a> Topic<'a> {
         &self,
         event: NewMessage,
         trace: &Trace,
+        now: Wall,
         refused: fn(&Self, &EnvelopeError) -> Fault,
     ) -> Result<NewMessage, Fault> {
         let invalid_metadata = |why: MetadataError| {
@@ -525,7 +558,6 @@ impl<'a> Topic<'a> {
             self.fault(&codes::PUBSUB_METADATA, message)
         };
         let raw = is_raw(&event.metadata).map_err(invalid_metadata)?;
-        let now = self.host.world.wall();
         let parent = trace.passed_on(self.host.telemetry.exports()).traceparent();
         let parent = str::from_utf8(&parent).expect("a traceparent is ASCII");
         let baggage = trace.baggage.as_ref().and_then(|baggage| baggage.to_str().ok());

@@ -151,17 +151,35 @@ impl PreparedPublish {
     }
 }
 
+/// Whether `message` has no option that changes the writes of its publish, and no part that is too long for itself.
+pub(super) fn is_simple(message: &NewMessage) -> bool {
+    // All fields are named, so that a new one cannot be overlooked.
+    let NewMessage { key, metadata, urgent, once, not_before, data: _, content_type: _, expires_at: _, removes: _ } = message;
+    !urgent && once.is_none() && not_before.is_none() && key.len() <= NAME_BYTES_MAX && !metadata.contains_key(PUBLISHER)
+}
+
+/// The writes that [`PreparedPublish`] comes to for one [simple](is_simple) message without a blob, in a topic that is known.
+pub(super) fn simple_writes(keys: &TopicKeys, message: NewMessage, now: HybridStamp) -> Result<Vec<Write>, PublishError> {
+    let value = Message::new(message, now).encode_record();
+    if value.len() > MESSAGE_BYTES_MAX {
+        return Err(PublishError::MessageTooLarge { index: 0, bytes: value.len() });
+    }
+    Ok(vec![append(keys, value), count(keys, 1)])
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{PreparedPublish, PublishTime, check_name};
+    use super::{PreparedPublish, PublishTime, check_name, is_simple, simple_writes};
     use crate::{
         error::{IllegalName, PublishError},
         limits::{BULK_MESSAGES_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX},
-        message::NewMessage,
+        message::{NewMessage, Once, PUBLISHER},
+        tables::TopicKeys,
     };
     use bytes::Bytes;
     use outrigger_kernel::{Wall, logical::HybridStamp};
     use outrigger_keyspace::Write;
+    use std::time::Duration;
 
     fn now() -> PublishTime {
         PublishTime { now: HybridStamp::first_of(Wall(1)), is_behind: false }
@@ -200,6 +218,33 @@ mod tests {
         assert_eq!(many, PublishError::BulkTooMany { count });
         let heavy = refusal("t", vec![message(MESSAGE_BYTES_MAX - 100); 3]);
         assert!(matches!(heavy, PublishError::BulkTooLarge { .. }), "{heavy}");
+    }
+
+    #[test]
+    fn a_simple_message_has_the_same_writes_either_way() {
+        let metadata = [("a".to_owned(), "b".to_owned())].into();
+        let keyed = NewMessage { key: "k".to_owned(), metadata, expires_at: Some(Wall(9)), removes: true, ..message(0) };
+        let keys = TopicKeys::new("b", "t");
+        for simple in [message(200), keyed, message(MESSAGE_BYTES_MAX)] {
+            assert!(is_simple(&simple));
+            let prepared = PreparedPublish::new("b", "t", None, vec![simple.clone()], now(), |_| None);
+            let expected = prepared.map(|prepared| prepared.finish_writes(prepared.writes.clone(), false));
+            assert_eq!(simple_writes(&keys, simple, now().now), expected);
+        }
+    }
+
+    #[test]
+    fn options_that_need_more_steps_are_not_simple() {
+        let once = Some(Once { id: "a".to_owned(), within: Duration::ZERO });
+        for other in [
+            NewMessage { urgent: true, ..message(1) },
+            NewMessage { once, ..message(1) },
+            NewMessage { not_before: Some(Wall(0)), ..message(1) },
+            NewMessage { key: "x".repeat(NAME_BYTES_MAX + 1), ..message(1) },
+            NewMessage { metadata: [(PUBLISHER.to_owned(), "app".to_owned())].into(), ..message(1) },
+        ] {
+            assert!(!is_simple(&other), "{other:?}");
+        }
     }
 
     #[test]
