@@ -30,7 +30,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_calls::{AppChannel, CallError};
-use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World};
+use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World, sandbox::InFlight};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_server::{
     metrics::policies::Direction,
@@ -207,8 +207,15 @@ impl Context {
             return Vec::new();
         };
         let mut span = self.begin(events);
-        let sent = if T::IS_CALL || self.watch.is_some() {
-            Box::pin(self.call(transport, events, &mut span, deadline)).await
+        let sent = if self.watch.is_some() || (T::IS_CALL && self.left(deadline).is_some()) {
+            Box::pin(self.call(transport, events, &mut span, deadline, None)).await
+        } else if T::IS_CALL {
+            // Without a policy and a deadline, the stack has nothing to do until the app is found unreachable.
+            let _in_flight = InFlight::new(self.world(), "a call of an app");
+            match self.attempt(transport, events, &span.trace, self.due(deadline)).await {
+                Ok(verdicts) => Ok(verdicts),
+                Err(refused) => Box::pin(self.call(transport, events, &mut span, deadline, Some(refused))).await,
+            }
         } else {
             // Nothing is to be waited for, and no policy applies.
             transport.send(self, events, &span.trace, deadline).await
@@ -234,13 +241,14 @@ impl Context {
     }
 
     /// Sends `events` through the policy stack, waiting while the app is unreachable or the breaker is open. The error says why
-    /// no attempt was made.
+    /// no attempt was made. `refused` is the result of the first try, if the caller has made that.
     async fn call<T: Transport>(
         &self,
         transport: &T,
         events: &[Event],
         span: &mut Span,
         deadline: Deadline,
+        mut refused: Option<NotSent>,
     ) -> Result<Vec<Verdict>, NotSent> {
         let world = self.world();
         let due = self.due(deadline);
@@ -253,8 +261,13 @@ impl Context {
             if std::mem::replace(&mut is_repeat, true) {
                 span.started = Started::now(world);
             }
+            let refused = refused.take();
             async move {
-                self.attempt(transport, events, trace, due).await.or_else(|NotSent(why)| {
+                let sent = match refused {
+                    Some(not_sent) => Err(not_sent),
+                    None => self.attempt(transport, events, trace, due).await,
+                };
+                sent.or_else(|NotSent(why)| {
                     let waited =
                         world.mono().since(*unreachable_since.get_or_init(|| world.mono()));
                     let gives_way =
