@@ -28,7 +28,7 @@ use crate::{
     api::{PubsubComponent, event_types, observed},
     metrics::{self, Outcome, Series},
 };
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use outrigger_calls::{AppChannel, CallError};
 use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World, sandbox::InFlight};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
@@ -102,6 +102,8 @@ pub(super) struct Context {
     /// Whether events are sent in bulk.
     pub(super) bulk: bool,
     reader: EventReader,
+    /// The name of the component, if it is valid in a header.
+    pubsub_header: Option<HeaderValue>,
     /// One per subscription, so that a failing handler does not affect other topics.
     policy: Policy,
     state: PolicyState,
@@ -142,6 +144,7 @@ impl Context {
 
         Ok(Self {
             reader: EventReader::new(subscription, http)?,
+            pubsub_header: HeaderValue::try_from(&*component.name).ok(),
             target,
             pubsub: Arc::clone(&component.name),
             topic: Arc::clone(&subscription.topic),
@@ -161,6 +164,7 @@ impl Context {
         let policy = Policy::default();
         Self {
             reader: EventReader::accepting_all(pubsub),
+            pubsub_header: HeaderValue::try_from(&**pubsub).ok(),
             target,
             pubsub: Arc::clone(pubsub),
             topic: topic.into(),
@@ -372,7 +376,7 @@ impl Context {
             *last = Some(now);
             let pubsub = &self.pubsub;
             let topic = &self.topic;
-            let path = &event.path;
+            let path = &*event.path;
             tracing::warn!(%pubsub, %topic, id = event.id, path, reason, "the app did not handle an event");
         }
     }
@@ -407,6 +411,12 @@ impl Context {
         Span { trace, started, links: Vec::new() }
     }
 
+    /// Where `event` is posted.
+    pub(super) fn uri_of(&self, event: &Event) -> Uri {
+        // The path was validated when the subscription was created.
+        self.reader.fixed_uri().cloned().unwrap_or_else(|| event.path.parse().unwrap_or_default())
+    }
+
     /// The request headers: the trace context, and the message's metadata.
     pub(super) fn headers(&self, trace: &Trace, events: &[Event]) -> HeaderMap {
         let mut headers = HeaderMap::with_capacity(USUAL_HEADERS);
@@ -415,8 +425,8 @@ impl Context {
         {
             attach(&mut headers, &event.delivery.metadata);
         }
-        if let Ok(name) = HeaderValue::try_from(&*self.pubsub) {
-            headers.insert(PUBSUB_NAME, name);
+        if let Some(name) = &self.pubsub_header {
+            headers.insert(PUBSUB_NAME, name.clone());
         }
         trace.write(&mut headers, self.target.telemetry.exports());
         headers

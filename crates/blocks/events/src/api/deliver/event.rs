@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderName, HeaderValue,
+    HeaderMap, HeaderName, HeaderValue, Uri,
     uri::{InvalidUri, PathAndQuery},
 };
 use outrigger_conditions::ConditionError;
@@ -54,8 +54,8 @@ enum Expected {
 /// How the app's path for an event is chosen.
 #[derive(Debug)]
 enum AppPath {
-    /// The subscription has no rules.
-    Fixed(String),
+    /// The subscription has no rules. The path is also kept as a URI, if it is one.
+    Fixed(Arc<str>, Option<Uri>),
     ByRules(Routes),
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Event {
     /// The id that the app sees: the envelope's `id`.
     pub(crate) id: String,
     /// The path that the routes picked.
-    pub(crate) path: String,
+    pub(crate) path: Arc<str>,
     /// The envelope as bytes.
     pub(crate) json: Bytes,
     /// The parsed envelope.
@@ -147,7 +147,8 @@ impl EventReader {
 
         let default = subscription.default.as_deref().map(path).transpose()?;
         let path = if rules.is_empty() {
-            AppPath::Fixed(default.ok_or(InvalidSubscription::NoRoute)?)
+            let path = default.ok_or(InvalidSubscription::NoRoute)?;
+            AppPath::Fixed(path.as_str().into(), path.parse().ok())
         } else {
             let rules = rules.iter().map(|(condition, path)| (*condition, path.as_str()));
             AppPath::ByRules(Routes::compile(rules, default)?)
@@ -172,11 +173,19 @@ impl EventReader {
             pubsub: Arc::clone(pubsub),
             expects: Expected::Anything,
             keeps_unmatched: false,
-            path: AppPath::Fixed(String::new()),
+            path: AppPath::Fixed(Arc::default(), None),
             names: envelope::Names {
                 event_type: names::EVENT_TYPE.to_owned(),
                 source: UNKNOWN_SOURCE.to_owned(),
             },
+        }
+    }
+
+    /// The path of all events, if there are no rules.
+    pub(super) fn fixed_uri(&self) -> Option<&Uri> {
+        match &self.path {
+            AppPath::Fixed(_, uri) => uri.as_ref(),
+            AppPath::ByRules(_) => None,
         }
     }
 
@@ -205,11 +214,11 @@ impl EventReader {
         }
 
         let path = match &self.path {
-            AppPath::Fixed(path) => path.clone(),
+            AppPath::Fixed(path, _) => Arc::clone(path),
             AppPath::ByRules(routes) => {
                 let path = routes.path_for(&envelope.to_value());
                 let path = path.map_err(|why| Verdict::retry(why.to_string()))?;
-                path.ok_or_else(|| self.unmatched())?.to_owned()
+                path.ok_or_else(|| self.unmatched())?.into()
             }
         };
         let id = Some(envelope.id()).filter(|id| !id.is_empty());
@@ -403,8 +412,8 @@ mod tests {
     fn rules_pick_the_path() {
         let reader = EventReader::new(&subscription(), true).unwrap();
         let path = |data: &str| reader.open(delivery(data), || Wall(0)).unwrap().path;
-        assert_eq!(path(r#"{"id":"1","type":"big"}"#), "/big");
-        assert_eq!(path(r#"{"id":"1","type":7}"#), "/rest");
+        assert_eq!(&*path(r#"{"id":"1","type":"big"}"#), "/big");
+        assert_eq!(&*path(r#"{"id":"1","type":7}"#), "/rest");
         let mut picky = Subscription { default: None, ..subscription() };
         let open = |one: &Subscription| {
             EventReader::new(one, true).unwrap().open(delivery("{}"), || Wall(0))
@@ -456,7 +465,7 @@ mod tests {
         message.metadata.insert("traceparent".to_owned(), "00-1-2-01".to_owned());
         let event = reader.open(message, || Wall(0)).unwrap();
         assert_eq!(event.envelope.trace_parent().as_deref(), Some("00-1-2-01"));
-        assert_eq!((event.id.as_str(), event.path.as_str()), ("id-1", "/"));
+        assert_eq!((event.id.as_str(), &*event.path), ("id-1", "/"));
         assert_eq!(event.envelope.payload().unwrap(), "not json");
         assert_eq!(event.envelope.event_type(), "com.dapr.event.sent");
     }

@@ -126,7 +126,7 @@ impl EventCall<'_> {
             topic: context.topic.to_string(),
             pubsub_name: context.pubsub.to_string(),
             r#type: names::BULK_EVENT_TYPE.to_owned(),
-            path: events.first().map(|event| event.path.clone()).unwrap_or_default(),
+            path: events.first().map(|event| (*event.path).to_owned()).unwrap_or_default(),
         };
 
         let ids = ids(events);
@@ -217,7 +217,7 @@ pub(crate) fn topic_event(
         topic: event.delivery.topic.to_string(),
         data: envelope.payload()?,
         pubsub_name: pubsub.to_owned(),
-        path: event.path.clone(),
+        path: (*event.path).to_owned(),
         extensions: extensions(event),
     })
 }

@@ -31,7 +31,7 @@ use outrigger_server::{
     fresh_id,
     metrics::Served,
     names,
-    trace::{Started, Trace},
+    trace::Trace,
 };
 use serde_json::{Map, Value};
 use std::{
@@ -81,12 +81,11 @@ impl Transport for HttpApp {
         };
         let world = context.world();
         let length = content.len();
-        let started = Started::now(world);
+        let started = world.mono();
         let mut request = Request::new(body::full(content));
         *request.method_mut() = Method::POST;
 
-        // The path was validated when the subscription was created.
-        *request.uri_mut() = first.path.parse().unwrap_or_default();
+        *request.uri_mut() = context.uri_of(first);
         *request.headers_mut() = context.headers(trace, events);
         let headers = request.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -115,7 +114,7 @@ impl Transport for HttpApp {
             status,
             request_bytes: u64::try_from(length).ok(),
             response_bytes: u64::try_from(content.len()).ok(),
-            took: started.elapsed(world),
+            took: world.mono().since(started),
         });
         Ok(if context.bulk {
             of_http_bulk(status, &content, &ids(events), context.retried())

@@ -27,12 +27,12 @@ pub(super) struct TopicConsumer {
 
 impl Consumer for TopicConsumer {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        if self.target.schemas_for(&self.key.1, &batch).is_none() {
+            return self.forward(batch);
+        }
         Box::pin(async move {
-            if self.target.schemas_for(&self.key.1, &batch).is_none() {
-                return self.forward(batch).await;
-            }
-            let failure = Box::pin(self.target.upcast(&self.key.1, &mut batch)).await;
-            Box::pin(deliver_until(batch, failure, |batch| self.forward(batch))).await
+            let failure = self.target.upcast(&self.key.1, &mut batch).await;
+            deliver_until(batch, failure, |batch| self.forward(batch)).await
         })
     }
 
@@ -48,17 +48,24 @@ impl Consumer for TopicConsumer {
 }
 
 impl TopicConsumer {
-    async fn forward(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
-        let _open = batch
+    /// For most deliveries this is the route's own future, which spares each poll a layer.
+    fn forward(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+        let open = batch
             .first()
             .filter(|delivery| delivery.attempt <= 1)
             .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
-        if let Some(route) = &self.route
-            && !self.streams.ever_opened.load(Ordering::Acquire)
-        {
-            return route.deliver(batch).await;
-        }
+        let verdicts = match &self.route {
+            Some(route) if !self.streams.ever_opened.load(Ordering::Acquire) => route.deliver(batch),
+            _ => Box::pin(self.forward_to_all(batch)),
+        };
+        let Some(open) = open else { return verdicts };
+        Box::pin(async move {
+            let _open = open;
+            verdicts.await
+        })
+    }
 
+    async fn forward_to_all(&self, batch: Vec<Delivery>) -> Vec<Verdict> {
         let route = self.route.clone().or_else(|| self.streams.route(&self.key));
         let listeners = self.listeners.clone().or_else(|| self.streams.listeners(&self.key));
         match (route, listeners) {
