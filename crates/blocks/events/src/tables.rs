@@ -480,6 +480,14 @@ fn decode_to_field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
     None
 }
 
+/// The payload of a stored [`Message`] that begins with it, and the fields after that.
+fn leading_data(stored: &[u8]) -> Option<(&[u8], &[u8])> {
+    const DATA_KEY: u8 = 1 << 3 | DELIMITED;
+    let mut rest = stored.strip_prefix(&[DATA_KEY])?;
+    let length = usize::try_from(encoding::decode_varint(&mut rest).ok()?).ok()?;
+    rest.split_at_checked(length)
+}
+
 impl Message {
     /// The stored form of `message`, published `now`.
     pub(crate) fn new(message: NewMessage, now: HybridStamp) -> Self {
@@ -496,6 +504,16 @@ impl Message {
             blob: None,
             redriven: false,
         }
+    }
+
+    /// Like [`Record::decode_record`], but faster: only the payload is taken from the shared buffer, and the rest from a slice.
+    pub(crate) fn decode_stored(stored: &Bytes) -> Result<Self, Corrupt> {
+        let Some((data, rest)) = leading_data(stored) else {
+            return Self::decode_record(stored.clone());
+        };
+        let mut message = Self { data: stored.slice_ref(data), ..Self::default() };
+        prost::Message::merge(&mut message, rest).map_err(|_| Corrupt("not a message"))?;
+        Ok(message)
     }
 
     /// When it was published.

@@ -161,6 +161,7 @@ impl<M: SourceMessage> Machine<M> {
         let mut room = bytes_max.saturating_sub(self.bytes_in_flight).max(1);
         let mut messages = Vec::with_capacity(messages_max);
         let mut batch = Vec::with_capacity(messages_max);
+        let mut batch_bytes = 0;
         while messages.len() < messages_max
             && room > 0
             && let Some(message) = source.take(messages.last())
@@ -171,10 +172,12 @@ impl<M: SourceMessage> Machine<M> {
                 break;
             }
 
-            room = room.saturating_sub(message.bytes());
+            let bytes = message.bytes();
+            room = room.saturating_sub(bytes);
             match self.open(source, &message, deadline) {
                 Ok(delivery) => {
                     batch.push(delivery);
+                    batch_bytes += bytes;
                     messages.push(message);
                     if is_suspect {
                         self.suspects.started(self.next_number, now);
@@ -190,7 +193,7 @@ impl<M: SourceMessage> Machine<M> {
             return Next::AskAgain;
         }
 
-        let number = self.begin(Arc::clone(&subscriber), messages);
+        let number = self.begin_sized(Arc::clone(&subscriber), messages, batch_bytes);
         let consumer = Arc::clone(&subscriber.consumer);
         Next::Deliver(Started { number, subscriber, consumer, batch, deadline })
     }
@@ -224,8 +227,12 @@ impl<M: SourceMessage> Machine<M> {
 
     /// Counts `messages` as in flight to `subscriber`, and returns the number of their delivery.
     pub(crate) fn begin(&mut self, subscriber: Arc<Subscriber>, messages: Vec<M>) -> u64 {
-        let number = self.next_number;
         let bytes = messages.iter().map(M::bytes).sum();
+        self.begin_sized(subscriber, messages, bytes)
+    }
+
+    fn begin_sized(&mut self, subscriber: Arc<Subscriber>, messages: Vec<M>, bytes: usize) -> u64 {
+        let number = self.next_number;
         self.next_number += 1;
         self.consumers.handed(&subscriber, messages.len());
         self.messages_in_flight += messages.len();

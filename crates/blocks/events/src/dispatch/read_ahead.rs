@@ -14,6 +14,9 @@ use crate::{
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Space, Stamp, Watch};
 
+/// For a page of more messages, reading the mark of streams is cheaper than finding out that none has a key.
+const SEARCHED_FOR_KEYS_MAX: usize = 16;
+
 pub(super) struct ReadAhead {
     /// Signals new messages.
     pub(super) watch: Watch,
@@ -163,10 +166,9 @@ async fn read_page(
     let page = snapshot.scan(&range, limit, Direction::Forward).await?;
     let message = |entry: outrigger_keyspace::Entry| Ok((stamp_of(&entry.key)?, entry.value.bytes));
     let messages = page.entries.into_iter().map(message).collect::<Result<Vec<_>, StoreError>>()?;
+    let may_have_keys = || messages.len() > SEARCHED_FOR_KEYS_MAX || messages.iter().any(|(_, value)| key_of(value).is_some());
     let is_marked = match mark {
-        Some(mark) if messages.iter().any(|(_, value)| key_of(value).is_some()) => {
-            snapshot.get(&mark).await?.is_some()
-        }
+        Some(mark) if may_have_keys() => snapshot.get(&mark).await?.is_some(),
         _ => false,
     };
     Ok(Page { messages, more: page.more, is_marked })

@@ -12,7 +12,7 @@ use crate::{
     writes,
 };
 use outrigger_kernel::{Deadline, Wall, World, logical, sandbox::schedule_time, whole_millis};
-use outrigger_keyspace::{Record, Stamp};
+use outrigger_keyspace::Stamp;
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
@@ -128,7 +128,7 @@ impl Source for LogSource<'_> {
     }
 
     fn open(&mut self, message: &Pending, deadline: Deadline) -> Result<Delivery, Undeliverable> {
-        let Ok(mut stored) = Message::decode_record(message.value.clone()) else {
+        let Ok(mut stored) = Message::decode_stored(&message.value) else {
             let reason = "its stored bytes are not a message".to_owned();
             return Err(Undeliverable { cause: Cause::Damaged, reason });
         };

@@ -6,6 +6,7 @@ use crate::{
     delivery::outcome_of,
 };
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use futures_util::{
     FutureExt,
     future::{Shared, join_all},
@@ -13,7 +14,7 @@ use futures_util::{
 use outrigger_kernel::{BoxFuture, Wall, World};
 use outrigger_keyspace::Stamp;
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Wraps a consumer. A delivery is cancelled when neither its dispatcher nor this has it any more.
@@ -30,9 +31,19 @@ pub(crate) struct Unsettled {
 struct State {
     /// See [`Offer`]; `None` unless the dispatcher reports its commits, which releases before 0.3 do not. Nothing is kept then.
     reads_since: Option<Wall>,
-    attempts: BTreeMap<Stamp, Attempt>,
+    /// The seed is fixed, so that a simulation is repeatable. Clients do not choose stamps.
+    attempts: HashMap<Stamp, Attempt, FixedState>,
     /// Ends the task that runs the deliveries between two dispatchers.
     carrying: Option<DropGuard>,
+}
+
+impl State {
+    /// The attempts in the order of the topic.
+    fn in_order(&self) -> impl Iterator<Item = (&Stamp, &Attempt)> {
+        let mut attempts: Vec<_> = self.attempts.iter().collect();
+        attempts.sort_unstable_by_key(|(stamp, _)| **stamp);
+        attempts.into_iter()
+    }
 }
 
 struct Attempt {
@@ -61,7 +72,7 @@ impl Unsettled {
         let mut state = self.state.lock();
         let answered = CancellationToken::new();
         let all_verdicts =
-            join_all(state.attempts.values().map(|attempt| attempt.verdicts.clone()));
+            join_all(state.in_order().map(|(_, attempt)| attempt.verdicts.clone()));
         state.carrying = Some(answered.clone().drop_guard());
         let carrying = answered.run_until_cancelled_owned(all_verdicts).map(drop);
         drop(self.world.spawn("events without a dispatcher", Box::pin(carrying)));
@@ -125,7 +136,7 @@ impl Survivor for Unsettled {
                 .peek()
                 .is_some_and(|verdicts| verdicts[attempt.index] == Verdict::Release)
         };
-        let attempts = state.attempts.iter().filter(|(_, attempt)| !is_released(attempt));
+        let attempts = state.in_order().filter(|(_, attempt)| !is_released(attempt));
         let attempts = attempts.map(|(stamp, attempt)| (*stamp, attempt.number)).collect();
         let reads_since = state.reads_since.unwrap_or_default();
         state.carrying.is_some().then_some(Offer { reads_since, attempts })

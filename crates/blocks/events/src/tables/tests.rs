@@ -114,3 +114,23 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn both_decoders_of_a_message_agree() {
+    use outrigger_keyspace::Record;
+    for size in [0, 1, 200] {
+        let message = super::Message {
+            data: vec![7; size].into(),
+            content_type: "text/plain".to_owned(),
+            key: "k".to_owned(),
+            published_at_ms: 300,
+            ..super::Message::default()
+        };
+        let whole = message.encode_record();
+        assert_eq!(super::Message::decode_stored(&whole).unwrap(), message);
+        for length in 0..whole.len() {
+            let part = whole.slice(..length);
+            assert_eq!(super::Message::decode_stored(&part).ok(), super::Message::decode_record(part).ok());
+        }
+    }
+}
