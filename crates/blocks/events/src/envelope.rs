@@ -175,7 +175,11 @@ impl Names {
             id: id_text(origin.id),
             source: self.source(origin),
             r#type: &self.event_type,
-            datacontenttype: if content_type == JSON { Text::Plain(JSON) } else { Text::Any(content_type) },
+            datacontenttype: if content_type == JSON {
+                Text::Plain(JSON)
+            } else {
+                Text::Any(content_type)
+            },
             time: Some(origin.time),
             topic: origin.topic,
             pubsubname: origin.broker,

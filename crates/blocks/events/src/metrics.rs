@@ -1,6 +1,11 @@
 //! The metrics of publishing and delivery. The names are those that existing dashboards query.
 
-use outrigger_server::{Host, metrics::{AppMetrics, AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component}};
+use outrigger_server::{
+    Host,
+    metrics::{
+        AppMetrics, AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component,
+    },
+};
 use std::{sync::Arc, time::Duration};
 
 const EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
@@ -47,7 +52,12 @@ pub(crate) struct Series {
 
 impl Series {
     /// Those of the single deliveries that have this `outcome`.
-    pub(crate) fn of_deliveries(metrics: &AppMetrics, component: &Arc<str>, topic: &Arc<str>, outcome: Outcome) -> Self {
+    pub(crate) fn of_deliveries(
+        metrics: &AppMetrics,
+        component: &Arc<str>,
+        topic: &Arc<str>,
+        outcome: Outcome,
+    ) -> Self {
         let families: &Families = metrics.families();
         let labels = ingress_labels(component, topic, outcome);
         Self {
@@ -56,7 +66,12 @@ impl Series {
         }
     }
 
-    fn of_publishes(metrics: &AppMetrics, component: &Arc<str>, topic: &Arc<str>, ok: bool) -> Self {
+    fn of_publishes(
+        metrics: &AppMetrics,
+        component: &Arc<str>,
+        topic: &Arc<str>,
+        ok: bool,
+    ) -> Self {
         let families: &Families = metrics.families();
         let labels = [component.into(), ok.into(), topic.into()];
         Self {
@@ -74,7 +89,13 @@ impl Series {
 /// The series of an app's single publishes, by component, topic and success.
 type PublishSeries = Handles<(Arc<str>, Arc<str>, bool), Series>;
 
-pub(crate) fn published(host: &Host, component: &Arc<str>, topic: &Arc<str>, ok: bool, took: Duration) {
+pub(crate) fn published(
+    host: &Host,
+    component: &Arc<str>,
+    topic: &Arc<str>,
+    ok: bool,
+    took: Duration,
+) {
     let known = host.part().get_or_init(PublishSeries::default);
     let make = || Series::of_publishes(&host.metrics, component, topic, ok);
     known.with((Arc::clone(component), Arc::clone(topic), ok), make, |series| series.record(took));

@@ -112,7 +112,12 @@ impl Publisher {
 
     /// The keys of `topic`, if publishing `message` at `now` only has to append it, as for most messages. Then
     /// [`Publisher::append`] does what [`Publisher::publish`] would, in fewer steps.
-    pub(crate) fn keys_to_append(&self, topic: &str, message: &NewMessage, now: Wall) -> Option<Arc<TopicKeys>> {
+    pub(crate) fn keys_to_append(
+        &self,
+        topic: &str,
+        message: &NewMessage,
+        now: Wall,
+    ) -> Option<Arc<TopicKeys>> {
         let only_appends = is_simple(message)
             && self.claim_checks.threshold_bytes().is_none_or(|bytes| message.data.len() <= bytes)
             && !self.delayed.may_overtake(std::slice::from_ref(message), now)
@@ -133,7 +138,11 @@ impl Publisher {
         self.commit(simple_writes(keys, message, now)?, deadline).await.map(drop)
     }
 
-    async fn commit(&self, writes: Vec<Write>, deadline: Deadline) -> Result<Committed, PublishError> {
+    async fn commit(
+        &self,
+        writes: Vec<Write>,
+        deadline: Deadline,
+    ) -> Result<Committed, PublishError> {
         let commit = within(&**self.space.world(), deadline, self.space.write(writes)).await;
         Ok(commit.map_err(|elapsed| PublishError::Unknown(elapsed.to_string()))??)
     }

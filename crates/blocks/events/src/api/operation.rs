@@ -296,13 +296,7 @@ impl<'a> Topic<'a> {
     /// Records the span and the metrics of a single publish.
     fn record_one(&self, types: &EventTypes, trace: &Trace, took: Duration, fault: Option<&Fault>) {
         self.observe(types, trace, took, fault);
-        metrics::published(
-            self.host,
-            &self.component.name,
-            &self.name,
-            fault.is_none(),
-            took,
-        );
+        metrics::published(self.host, &self.component.name, &self.name, fault.is_none(), took);
     }
 
     /// The events of a batch.
@@ -390,7 +384,8 @@ impl<'a> Topic<'a> {
                 Some(declared) => Some(declared.to_owned()),
                 None => {
                     schema_check::recorded_version(envelope, &self.name, is_old).map_err(|why| {
-                        self.fault(&codes::PUBSUB_SCHEMA, why.to_string()).with("topic", &*self.name)
+                        self.fault(&codes::PUBSUB_SCHEMA, why.to_string())
+                            .with("topic", &*self.name)
                     })?
                 }
             };
@@ -615,7 +610,8 @@ impl<'a> Topic<'a> {
             },
         };
 
-        let wrapped = envelope_names(self.host).wrap_generated(&origin, &content_type, &data, &metadata);
+        let wrapped =
+            envelope_names(self.host).wrap_generated(&origin, &content_type, &data, &metadata);
         let data = wrapped.map_err(|error| refused(self, &by_encoding(error, &data)))?;
         let data = correlation::apply(baggage, data);
         let content_type = envelope::CONTENT_TYPE.into();

@@ -166,7 +166,10 @@ async fn read_page(
     let page = snapshot.scan(&range, limit, Direction::Forward).await?;
     let message = |entry: outrigger_keyspace::Entry| Ok((stamp_of(&entry.key)?, entry.value.bytes));
     let messages = page.entries.into_iter().map(message).collect::<Result<Vec<_>, StoreError>>()?;
-    let may_have_keys = || messages.len() > SEARCHED_FOR_KEYS_MAX || messages.iter().any(|(_, value)| key_of(value).is_some());
+    let may_have_keys = || {
+        messages.len() > SEARCHED_FOR_KEYS_MAX
+            || messages.iter().any(|(_, value)| key_of(value).is_some())
+    };
     let is_marked = match mark {
         Some(mark) if may_have_keys() => snapshot.get(&mark).await?.is_some(),
         _ => false,

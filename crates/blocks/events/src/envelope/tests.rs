@@ -505,12 +505,14 @@ fn only_generated_ids_are_spared_the_search_for_escapes() {
     let odd = "a\"\\\n";
     for name in ["other", "id", "traceid", "traceparent", "tracestate"] {
         let metadata = BTreeMap::from([(format!("cloudevent.{name}"), odd.to_owned())]);
-        let generated = names.wrap_generated(&origin(), "application/json", &data, &metadata).unwrap();
+        let generated =
+            names.wrap_generated(&origin(), "application/json", &data, &metadata).unwrap();
         assert_eq!(generated, names.wrap(&origin(), "application/json", &data, &metadata).unwrap());
         assert_eq!(Envelope::parse(&generated).unwrap().text(name).as_deref(), Some(odd), "{name}");
     }
 
     let given = Origin { id: odd, trace_parent: Some(odd), ..origin() };
-    let event = Envelope::parse(&names.wrap(&given, odd, &data, &BTreeMap::new()).unwrap()).unwrap();
+    let event =
+        Envelope::parse(&names.wrap(&given, odd, &data, &BTreeMap::new()).unwrap()).unwrap();
     assert_eq!([event.id(), event.trace_parent().unwrap(), event.content_type()], [odd; 3]);
 }

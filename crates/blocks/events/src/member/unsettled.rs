@@ -71,8 +71,7 @@ impl Unsettled {
     pub(super) fn carry_on(&self) {
         let mut state = self.state.lock();
         let answered = CancellationToken::new();
-        let all_verdicts =
-            join_all(state.in_order().map(|(_, attempt)| attempt.verdicts.clone()));
+        let all_verdicts = join_all(state.in_order().map(|(_, attempt)| attempt.verdicts.clone()));
         state.carrying = Some(answered.clone().drop_guard());
         let carrying = answered.run_until_cancelled_owned(all_verdicts).map(drop);
         drop(self.world.spawn("events without a dispatcher", Box::pin(carrying)));

@@ -154,12 +154,30 @@ impl PreparedPublish {
 /// Whether `message` has no option that changes the writes of its publish, and no part that is too long for itself.
 pub(super) fn is_simple(message: &NewMessage) -> bool {
     // All fields are named, so that a new one cannot be overlooked.
-    let NewMessage { key, metadata, urgent, once, not_before, data: _, content_type: _, expires_at: _, removes: _ } = message;
-    !urgent && once.is_none() && not_before.is_none() && key.len() <= NAME_BYTES_MAX && !metadata.contains_key(PUBLISHER)
+    let NewMessage {
+        key,
+        metadata,
+        urgent,
+        once,
+        not_before,
+        data: _,
+        content_type: _,
+        expires_at: _,
+        removes: _,
+    } = message;
+    !urgent
+        && once.is_none()
+        && not_before.is_none()
+        && key.len() <= NAME_BYTES_MAX
+        && !metadata.contains_key(PUBLISHER)
 }
 
 /// The writes that [`PreparedPublish`] comes to for one [simple](is_simple) message without a blob, in a topic that is known.
-pub(super) fn simple_writes(keys: &TopicKeys, message: NewMessage, now: HybridStamp) -> Result<Vec<Write>, PublishError> {
+pub(super) fn simple_writes(
+    keys: &TopicKeys,
+    message: NewMessage,
+    now: HybridStamp,
+) -> Result<Vec<Write>, PublishError> {
     let value = Message::new(message, now).encode_record();
     if value.len() > MESSAGE_BYTES_MAX {
         return Err(PublishError::MessageTooLarge { index: 0, bytes: value.len() });
@@ -223,12 +241,20 @@ mod tests {
     #[test]
     fn a_simple_message_has_the_same_writes_either_way() {
         let metadata = [("a".to_owned(), "b".to_owned())].into();
-        let keyed = NewMessage { key: "k".to_owned(), metadata, expires_at: Some(Wall(9)), removes: true, ..message(0) };
+        let keyed = NewMessage {
+            key: "k".to_owned(),
+            metadata,
+            expires_at: Some(Wall(9)),
+            removes: true,
+            ..message(0)
+        };
         let keys = TopicKeys::new("b", "t");
         for simple in [message(200), keyed, message(MESSAGE_BYTES_MAX)] {
             assert!(is_simple(&simple));
-            let prepared = PreparedPublish::new("b", "t", None, vec![simple.clone()], now(), |_| None);
-            let expected = prepared.map(|prepared| prepared.finish_writes(prepared.writes.clone(), false));
+            let prepared =
+                PreparedPublish::new("b", "t", None, vec![simple.clone()], now(), |_| None);
+            let expected =
+                prepared.map(|prepared| prepared.finish_writes(prepared.writes.clone(), false));
             assert_eq!(simple_writes(&keys, simple, now().now), expected);
         }
     }
@@ -241,7 +267,10 @@ mod tests {
             NewMessage { once, ..message(1) },
             NewMessage { not_before: Some(Wall(0)), ..message(1) },
             NewMessage { key: "x".repeat(NAME_BYTES_MAX + 1), ..message(1) },
-            NewMessage { metadata: [(PUBLISHER.to_owned(), "app".to_owned())].into(), ..message(1) },
+            NewMessage {
+                metadata: [(PUBLISHER.to_owned(), "app".to_owned())].into(),
+                ..message(1)
+            },
         ] {
             assert!(!is_simple(&other), "{other:?}");
         }

@@ -130,7 +130,10 @@ fn both_decoders_of_a_message_agree() {
         assert_eq!(super::Message::decode_stored(&whole).unwrap(), message);
         for length in 0..whole.len() {
             let part = whole.slice(..length);
-            assert_eq!(super::Message::decode_stored(&part).ok(), super::Message::decode_record(part).ok());
+            assert_eq!(
+                super::Message::decode_stored(&part).ok(),
+                super::Message::decode_record(part).ok()
+            );
         }
     }
 }

@@ -218,7 +218,9 @@ impl Context {
             let _in_flight = InFlight::new(self.world(), "a call of an app");
             match self.attempt(transport, events, &span.trace, self.due(deadline)).await {
                 Ok(verdicts) => Ok(verdicts),
-                Err(refused) => Box::pin(self.call(transport, events, &mut span, deadline, Some(refused))).await,
+                Err(refused) => {
+                    Box::pin(self.call(transport, events, &mut span, deadline, Some(refused))).await
+                }
             }
         } else {
             // Nothing is to be waited for, and no policy applies.
@@ -475,7 +477,9 @@ impl Context {
                 let series = || Series::of_deliveries(metrics, pubsub, topic, Outcome::Success);
                 self.acked.get_or_init(series).record(took);
             }
-            [verdict] if !self.bulk => metrics::delivered(metrics, pubsub, topic, outcome(verdict), took),
+            [verdict] if !self.bulk => {
+                metrics::delivered(metrics, pubsub, topic, outcome(verdict), took)
+            }
             _ => {
                 let outcomes: Vec<Outcome> = verdicts.iter().map(outcome).collect();
                 metrics::bulk_delivered(metrics, pubsub, topic, &outcomes, took);

@@ -27,12 +27,7 @@ use http::{
 use outrigger_calls::{AppChannel, body};
 use outrigger_kernel::{Deadline, whole_millis};
 use outrigger_resilience::{Class, Matching, header as context};
-use outrigger_server::{
-    fresh_id,
-    metrics::Served,
-    names,
-    trace::Trace,
-};
+use outrigger_server::{fresh_id, metrics::Served, names, trace::Trace};
 use serde_json::{Map, Value};
 use std::{
     collections::{BTreeMap, HashMap},

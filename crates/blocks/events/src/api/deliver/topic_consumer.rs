@@ -55,7 +55,9 @@ impl TopicConsumer {
             .filter(|delivery| delivery.attempt <= 1)
             .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
         let verdicts = match &self.route {
-            Some(route) if !self.streams.ever_opened.load(Ordering::Acquire) => route.deliver(batch),
+            Some(route) if !self.streams.ever_opened.load(Ordering::Acquire) => {
+                route.deliver(batch)
+            }
             _ => Box::pin(self.forward_to_all(batch)),
         };
         let Some(open) = open else { return verdicts };
