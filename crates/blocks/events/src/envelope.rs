@@ -281,6 +281,8 @@ pub struct Envelope {
     /// Contains all names and values: every delivery parses an envelope, and this way it takes two allocations.
     text: String,
     places: Vec<Place>,
+    /// Has the [`filter_bit`] of each name. Most of the members that a delivery asks for are absent, and this spares the search.
+    filter: u64,
 }
 
 /// Where a member is in the text of its envelope.
@@ -328,6 +330,7 @@ impl Envelope {
     fn parse_compact(json: &str) -> Option<Self> {
         let bytes = json.as_bytes();
         let mut places = Vec::with_capacity(USUAL_MEMBERS);
+        let mut filter = 0;
         let mut separator = b'{';
         let mut at = 0;
         while bytes.get(at) == Some(&separator) {
@@ -339,15 +342,16 @@ impl Envelope {
             let plain_end = end_of_plain_string(bytes, colon + 1);
             at = plain_end.or_else(|| end_of_value(json, colon + 1))?;
             let tag = tag_of(&bytes[name.clone()]);
+            filter |= filter_bit(tag);
             places.push(Place { name, json: colon + 1..at, tag, is_plain: plain_end.is_some() });
             separator = b',';
         }
-        (at > 0 && bytes[at..] == *b"}").then(|| Self { text: json.to_owned(), places })
+        (at > 0 && bytes[at..] == *b"}").then(|| Self { text: json.to_owned(), places, filter })
     }
 
     fn parse_any(json: &str) -> Result<Self, EnvelopeError> {
         let text = String::with_capacity(json.len());
-        let mut envelope = Self { text, places: Vec::with_capacity(USUAL_MEMBERS) };
+        let mut envelope = Self { text, places: Vec::with_capacity(USUAL_MEMBERS), filter: 0 };
         let mut reader = serde_json::Deserializer::from_str(json);
         let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
         read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
@@ -375,10 +379,12 @@ impl Envelope {
         let start = self.text.len();
         self.text.extend([name, json.get()]);
         let middle = start + name.len();
+        let tag = tag_of(name.as_bytes());
+        self.filter |= filter_bit(tag);
         self.places.push(Place {
             name: start..middle,
             json: middle..self.text.len(),
-            tag: tag_of(name.as_bytes()),
+            tag,
             is_plain: false,
         });
     }
@@ -392,6 +398,9 @@ impl Envelope {
     fn find(&self, name: &str) -> Option<&Place> {
         let name = name.as_bytes();
         let tag = tag_of(name);
+        if self.filter & filter_bit(tag) == 0 {
+            return None;
+        }
         let text = self.text.as_bytes();
         self.places.iter().rfind(|place| place.tag == tag && text[place.name.clone()] == *name)
     }
@@ -621,6 +630,13 @@ fn embedded(form: Form, data: &[u8]) -> Result<Data<'_>, EnvelopeError> {
 #[inline]
 fn tag_of(name: &[u8]) -> u32 {
     (name.len() as u32) << 8 | u32::from(name.last().copied().unwrap_or(0))
+}
+
+/// The bit of a name in a Bloom filter of one word.
+#[inline]
+fn filter_bit(tag: u32) -> u64 {
+    let [last, length, ..] = tag.to_le_bytes();
+    1 << ((u32::from(length) + u32::from(last)) % u64::BITS)
 }
 
 fn is_extension(name: &str) -> bool {
