@@ -15,7 +15,7 @@ use std::{
 /// Stands between an app's request filter and its inbound limits.
 pub trait Gate: Send + Sync {
     /// Whether the gate decides on this invocation. It is asked with the head, and after a yes again with the body.
-    /// The first time, the head may lack the headers that the caller's runtime adds for the app, such as those of the trace.
+    /// The first time, a head without an idempotency key may lack the headers that the caller's runtime adds, such as its app id.
     fn applies(&self, head: &Parts, content: Option<&Bytes>) -> bool;
 
     /// Reads a body within the gate's limits, or returns the response that refuses it.

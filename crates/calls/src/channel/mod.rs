@@ -32,6 +32,7 @@ use crate::{
     http_client::{
         Address, Admission, Host, Outgoing, Pool, PoolSettings, Protocol, Security, Spare,
     },
+    identity::RequestIdentity,
     marks::{self, REQUIREMENTS},
     opaque::Opaque,
     peers::{AppDescription, DirectRoute, PeerAddress, PeerApp, PeerCredentials, RemoteApp, wire},
@@ -533,6 +534,10 @@ impl AppChannel {
         }
         if let Some(response) = self.refuse_callback(request)? {
             return Ok(response);
+        }
+        // What a key means depends on who sends it, which the added headers say.
+        if RequestIdentity::of(&request.head.headers).has_key() {
+            request.merge_added();
         }
         if let Some(gate) = self.gate.get().filter(|gate| gate.applies(&request.head, None)) {
             let sending: BoxFuture<'_, _> =

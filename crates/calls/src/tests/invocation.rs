@@ -7,17 +7,17 @@ use crate::{
     AccessList,
     AppProtocol::Http,
     Body, CallError, CallPolicy, Caller, CanonicalPath, ChannelSettings, Directory, Forwarding,
-    HeaderEdits, Invocation, Invoker, OutboundClient, OutboundSettings, Phase, Registration,
-    Target, Timeouts,
+    Gate, GatedCall, HeaderEdits, Invocation, Invoker, OutboundClient, OutboundSettings, Phase,
+    Registration, Target, Timeouts,
     access::{Action, CallerPolicy, Operation},
     body,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, request::Parts};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use outrigger_kernel::{Deadline, World, within};
+use outrigger_kernel::{BoxFuture, Deadline, World, within};
 use outrigger_resilience::{Backoff, BreakerSettings, Matching, Policy, Retry, Trip};
 use outrigger_sim::SimWorld;
 use std::{
@@ -714,4 +714,39 @@ async fn without_an_access_list_ids_may_have_slashes() {
         let answer = bench.call(Call { path, ..to("app") }).await.unwrap();
         assert_eq!(text(answer.into_body()).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_gate_sees_who_has_sent_a_call_with_a_key() {
+    /// Applies to no call, and counts those whose caller it could see.
+    struct Counting(Arc<AtomicUsize>);
+    impl Gate for Counting {
+        fn applies(&self, head: &Parts, _: Option<&Bytes>) -> bool {
+            self.0.fetch_add(head.headers.get_all("x-caller").iter().count(), Ordering::Relaxed);
+            false
+        }
+
+        fn read<'a>(
+            &'a self,
+            _: &'a Parts,
+            _: Body,
+        ) -> BoxFuture<'a, Result<Bytes, Response<Body>>> {
+            unreachable!()
+        }
+
+        fn pass(&self, _: GatedCall) -> BoxFuture<'static, Result<Response<Body>, CallError>> {
+            unreachable!()
+        }
+    }
+
+    let mut bench = Bench::new();
+    let server = Server::http1(&bench.world, |_| async { Response::new(body::empty()) }).await;
+    let seen = Arc::<AtomicUsize>::default();
+    bench.register("shop", &server).set_gate(Box::new(Counting(Arc::clone(&seen))));
+
+    let headers = super::header_map(&[(crate::identity::KEY, "1")]);
+    let set = vec![(HeaderName::from_static("x-caller"), HeaderValue::from_static("orders"))];
+    let edits = HeaderEdits { set, ..HeaderEdits::default() };
+    bench.call(Call { headers, edits, ..to("shop") }).await.unwrap();
+    assert_eq!(seen.load(Ordering::Relaxed), 1);
 }
