@@ -77,7 +77,6 @@ pub mod problems;
 pub mod queues;
 pub mod quotes;
 mod random_id;
-mod rare_headers;
 pub mod recovery;
 pub mod registry;
 mod reply;
@@ -116,11 +115,11 @@ pub use listener::{
     Upgrade, Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients, serve_direct,
     serve_grpc, serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
 };
+pub use outrigger_calls::RareHeaders;
 pub use peer_status::HostStatus;
 pub use pipeline::http::handle;
 #[doc(hidden)]
 pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use random_id::fresh_id;
-pub use rare_headers::RareHeaders;
 pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};

@@ -6,11 +6,10 @@ use super::{
     KEY, REPLAYED, digest, in_task, keys, meaning, request, store_fault, stored, with_settings,
 };
 use crate::{
-    Host,
+    Host, RareHeaders,
     errors::{Effect, Fault, catalogue},
     grpc::Call,
     http::Exchange,
-    rare_headers::RareHeaders,
 };
 use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderValue, Response};

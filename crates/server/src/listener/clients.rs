@@ -7,7 +7,7 @@ use super::{
     proxy_protocol,
     timeouts::{InFlight, RequestCount},
 };
-use crate::{Host, rare_headers::RareHeaders};
+use crate::{Host, RareHeaders};
 use http::{HeaderValue, Request, Response, header::UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;

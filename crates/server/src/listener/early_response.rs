@@ -42,11 +42,15 @@ pub(super) fn announcing_close(
     });
     handler(request).map(|mut response| {
         if is_read.is_some_and(|is_read| !is_read.load(Ordering::Acquire)) {
-            // An upgrade has a value of its own.
-            response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+            announce_close(&mut response);
         }
         response
     })
+}
+
+/// Makes `response` the last of its connection, unless it is an upgrade, which has a value of its own.
+pub(super) fn announce_close(response: &mut Response<Body>) {
+    response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
 }
 
 /// A request body that tells when it has been read to its end.

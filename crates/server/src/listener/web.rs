@@ -4,11 +4,12 @@
 use super::{
     ShutdownSignal,
     connection::{Builder, serve_until_end, service, until_cut},
-    early_response::announcing_close,
+    early_response::{announce_close, announcing_close},
     fast_path::{FastPath, Handler},
     timeouts::{RequestCount, TimeoutStream},
 };
-use http::Request;
+use futures_util::FutureExt;
+use http::{Request, Version};
 use hyper::body::Incoming;
 use hyper_util::{rt::TokioIo, server::graceful::GracefulConnection};
 use outrigger_kernel::{BoxFuture, World};
@@ -49,7 +50,17 @@ impl WebServer {
         requests: Arc<RequestCount>,
         handler: Box<Handler>,
     ) -> BoxFuture<'static, ()> {
-        let answer = move |request: Request<Incoming>| announcing_close(request, &*handler);
+        let shutdown = Arc::clone(&self.shutdown);
+        let answer = move |request: Request<Incoming>| {
+            // hyper learns of a drain only after it has read the request that it takes over.
+            let is_last = request.version() == Version::HTTP_11 && shutdown.has_begun();
+            announcing_close(request, &*handler).map(move |mut response| {
+                if is_last {
+                    announce_close(&mut response);
+                }
+                response
+            })
+        };
         let service = service(requests, answer);
         let connection =
             self.builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();

@@ -8,7 +8,7 @@
 
 use super::error_metadata::with_metadata_first;
 use crate::{
-    calls,
+    RareHeaders, calls,
     errors::{Fault, catalogue},
     grpc::{
         Call, Method, Serving,
@@ -18,7 +18,6 @@ use crate::{
     host::Host,
     http::AdminAudit,
     idempotency,
-    rare_headers::RareHeaders,
     telemetry::trace::{Started, Trace},
     unsupported,
 };

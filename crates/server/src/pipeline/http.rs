@@ -9,6 +9,7 @@
 
 use super::cross_origin::{allow_origin, preflight};
 use crate::{
+    RareHeaders,
     body_memory::{Reservation, held},
     calls,
     errors::{Fault, malformed},
@@ -16,7 +17,6 @@ use crate::{
     http::{Exchange, Surface, admin, log, route::Matched},
     idempotency::{detached, has_key},
     middleware::Pipeline,
-    rare_headers::RareHeaders,
     reply::{ErrorCode, Reply, Whole, reply},
     request::{Query, clean},
     telemetry::{

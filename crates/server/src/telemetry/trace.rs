@@ -4,7 +4,7 @@
 //! event published and every call passed on, and ends as a [`FinishedSpan`] in a [`TelemetrySink`] that the node
 //! exports from. Nothing here waits or does I/O: a span that is not sampled costs three numbers.
 
-use crate::{names, rare_headers::RareHeaders};
+use crate::{RareHeaders, names};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{Mono, TraceContext, Wall, World};
 use std::{

@@ -4,8 +4,8 @@
 //! frame, which is decoded here in place. All others are left to tonic, which thus also words every refusal.
 
 use crate::{
+    RareHeaders,
     body_memory::{BodyMemory, ResponseReservation},
-    rare_headers::RareHeaders,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, future::ready, stream};

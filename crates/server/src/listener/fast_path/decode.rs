@@ -2,6 +2,7 @@
 //!
 //! Where one request ends decides where the next begins. So only one way to say that is accepted: at most one `Content-Length`, all digits.
 
+use crate::reply::COUNTED_FROM;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
 use httparse::Status;
@@ -11,8 +12,8 @@ use std::mem::MaybeUninit;
 /// The limits of a plain head. Those of every listener are at least as high.
 const HEAD_BYTES_MAX: usize = 4 << 10;
 const HEADERS_MAX: usize = 64;
-/// The limit of a plain body, which is read before the handler can refuse it.
-pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
+/// The limit of a plain body. It is read before the handler can refuse it, so it is too small to count towards the limit on memory.
+pub(super) const BODY_BYTES_MAX: usize = COUNTED_FROM - 1;
 
 pub(super) struct Head {
     pub(super) parts: Parts,

@@ -37,6 +37,8 @@ const READ_BYTES: usize = 8 << 10;
 /// How long a body may take to follow its head. Many clients write the two separately. A slower body is streamed by hyper, so that
 /// its handler can begin, and can apply its own limits and timeouts.
 const BODY_WITHIN: Duration = Duration::from_millis(50);
+/// The start of what a client of HTTP/2 sends first.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2";
 
 /// Answers the requests of a connection.
 pub(super) type Handler = dyn Fn(Request<Body>) -> BoxFuture<'static, Response<Body>> + Send + Sync;
@@ -102,13 +104,17 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> FastPath<'a, S> {
         requests: &Arc<RequestCount>,
         handler: &Handler,
     ) -> Result<Option<Bytes>, Broken> {
+        let mut is_first = true;
         loop {
             let request = match self.next().await? {
                 Next::Plain(request) => request,
+                // hyper would take this for a new connection, and switch to HTTP/2.
+                Next::Other(unread) if !is_first && unread.starts_with(HTTP2_PREFACE) => break,
                 Next::Other(unread) => return Ok(Some(unread)),
                 Next::End => break,
             };
 
+            is_first = false;
             let _in_flight = requests.begin();
             let mut answer = handler(request);
             let response = self.while_client_waits(|cx| answer.as_mut().poll(cx)).await?;
@@ -154,7 +160,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> FastPath<'a, S> {
         let content = if received.len() - head.bytes >= head.body_bytes {
             received.advance(head.bytes);
             let content = received.split_to(head.body_bytes);
-            self.input.extend_from_slice(&received);
+            // Some clients end a body with a line break (RFC 9112, 2.2), which begins no request.
+            self.input.extend_from_slice(received.strip_prefix(b"\r\n").unwrap_or(&received));
             content
         } else {
             let text = received.split_to(head.bytes);

@@ -337,3 +337,30 @@ async fn a_drain_closes_idle_connections_and_finishes_requests_that_have_begun()
         assert!(text.contains("connection: close") && text.ends_with("<closed>"), "{text}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_line_break_after_a_body_does_not_start_the_wait_for_a_head() {
+    let web = web_server();
+    let mut client = connect(&web, measuring(&web.world));
+    client.write_all(b"POST / HTTP/1.1\r\ncontent-length: 1\r\n\r\nx\r\n").await.unwrap();
+    web.world.sleep(SECOND * 60).await;
+    assert!(received(&*web.world, &mut client).await.ends_with("1 whole"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_does_not_change_to_http_2_after_a_request() {
+    let web = web_server();
+    let mut client = connect(&web, measuring(&web.world));
+    client.write_all([GET, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"].concat().as_bytes()).await.unwrap();
+    assert!(received(&*web.world, &mut client).await.ends_with("0 whole<closed>"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_hyper_takes_over_during_a_drain_is_told_that_it_is_the_last() {
+    let web = web_server();
+    web.shutdown.begun.store(true, Ordering::Release);
+    let mut client = connect(&web, Box::new(|_| Box::pin(async { response_for("/") })));
+    client.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.unwrap();
+    let text = received(&*web.world, &mut client).await;
+    assert!(text.contains("connection: close") && text.ends_with("<closed>"), "{text}");
+}
