@@ -31,9 +31,6 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 const UNWRITTEN_STEPS_MAX: u64 = 1_024;
 /// A layer counts as full when its log is this many times the layer's size limit.
 const LOG_BYTES_PER_LAYER_BYTE: usize = 2;
-/// A layer also counts as full with this many bytes of bulk commits. They fill the next layer while one is being written, and the
-/// allocator keeps a third for a second after it is freed, so their memory is three times that of a layer.
-const BULK_BYTES_PER_LAYER: usize = 10 * 1024 * 1024;
 /// Layers are smaller by this factor while the disk is nearly full.
 const TIGHT_DISK_DIVISOR: usize = 4;
 /// A layer that is not full after this long is sealed as that of an idle store. Deletes free space only once they are in
@@ -66,8 +63,6 @@ pub(crate) struct Committer {
     unwritten_steps: u64,
     /// Bytes that went into the log since the active layer was begun.
     logged_bytes: usize,
-    /// Bytes of the bulk commits in the active layer.
-    bulk_bytes: usize,
     /// When the active layer got its first change.
     layer_begun: Mono,
     /// Commits that depend on expired keys; they are sequenced once time has caught up.
@@ -106,7 +101,6 @@ impl Committer {
             frame: Frame::default(),
             unwritten_steps: 0,
             logged_bytes: 0,
-            bulk_bytes: 0,
             layer_begun: world.mono(),
             pending: VecDeque::new(),
             is_behind: false,
@@ -129,15 +123,11 @@ impl Committer {
             Held::Nothing
         } else if bytes >= self.layer_bytes_bound {
             Held::All
-        } else if self.is_full() {
+        } else if bytes >= self.layer_bytes_max {
             Held::Bulk
         } else {
             Held::Nothing
         }
-    }
-
-    fn is_full(&self) -> bool {
-        self.fullness() >= self.layer_bytes_max || self.bulk_bytes >= BULK_BYTES_PER_LAYER
     }
 
     /// The fill level of the active layer, in bytes. Repeated overwrites take little memory but a lot of log, all of
@@ -248,7 +238,7 @@ impl Committer {
     pub(crate) fn finish(&mut self, batch: &mut Batch) {
         // Seal only at the end, so that the layer ends where the batch ends in the log.
         let lacks_room = std::mem::take(&mut self.lacks_room);
-        if batch.seals || lacks_room || self.is_full() {
+        if batch.seals || lacks_room || self.fullness() >= self.layer_bytes_max {
             self.seal(batch);
         }
 
@@ -356,9 +346,6 @@ impl Committer {
         // An empty plan need not be logged, but its result still waits for the earlier plans that it depends on.
         if !plan.is_empty() {
             batch.commits += 1;
-            if matches!(Lane::of(bytes), Lane::Bulk) {
-                self.bulk_bytes += bytes;
-            }
             self.record(batch, plan);
         }
         Ok(committed)
@@ -417,7 +404,6 @@ impl Committer {
         self.stack.sealed = Some(layer.clone());
         self.generation += 1;
         self.logged_bytes = 0;
-        self.bulk_bytes = 0;
         let ids = self.sequencer.ids().collect();
         batch.sealed = Some(Sealed { layer, committed: self.last(), ids });
         // The log that the index will claim to cover must contain the whole layer and be on disk.

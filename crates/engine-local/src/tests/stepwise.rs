@@ -361,23 +361,6 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
 }
 
 #[tokio::test]
-async fn bulk_commits_fill_a_layer_early_and_do_not_hold_small_ones() {
-    let mut bench = Bench::new();
-    let mut waiting = Vec::new();
-    for i in 0..24 {
-        waiting.push(bench.submit_writes(bulk(&format!("{i:02}"), 1_024)));
-        while bench.driver.turn() {}
-        waiting.retain_mut(|pending| poll_result(pending).is_none());
-    }
-    assert_eq!(waiting.len(), 4, "two layers have ten each");
-    bench.commit(vec![put("small", "1")]);
-
-    assert!(bench.driver.checkpoint());
-    while bench.driver.turn() {}
-    assert!(waiting.iter_mut().all(|pending| matches!(poll_result(pending), Some(Ok(_)))));
-}
-
-#[tokio::test]
 async fn repeated_overwrites_do_not_grow_the_log() {
     let few = Options {
         layer_bytes_max: 64 * 1024,
