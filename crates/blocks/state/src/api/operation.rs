@@ -35,7 +35,7 @@ use outrigger_server::{
     http::{Exchange, Query},
     names,
     observation::{EdgeKind, Observation},
-    policies::given_up,
+    policies::{OpenAttempts, given_up},
     trace::Trace,
 };
 use outrigger_work::idempotency::Receipt;
@@ -386,18 +386,25 @@ impl StateStore<'_> {
     /// Reads one key.
     pub(super) async fn get(&self, key: &str, deadline: Deadline) -> Result<Option<Item>, Fault> {
         let physical = self.physical(key)?;
-        let Some(store) = self.direct() else {
-            // Boxed, so that the future of a direct read is small.
-            return Box::pin(self.get_through(STACK, physical, key, deadline)).await;
-        };
-
-        let started = self.host.world.mono();
-        self.per_app.heat.count_uses(&self.component.name, iter::once(&*physical), false, started);
-        let found = store.read_one(&physical, self.oldest).await;
-        match self.end_direct_read(key, started, found) {
-            Ok(Some(item)) if self.may_be_encrypted(&item) => self.decrypt(key, Some(item)),
-            other => other,
+        if let Some(store) = self.direct() {
+            let started = self.host.world.mono();
+            self.per_app.heat.count_uses(
+                &self.component.name,
+                iter::once(&*physical),
+                false,
+                started,
+            );
+            let found = store.read_one(&physical, self.oldest).await;
+            // The first mark may have been made during the read, and the value be that of its saga. Then the layers read again.
+            if !self.pending.matters(self.marks()) {
+                return match self.end_direct_read(key, started, found) {
+                    Ok(Some(item)) if self.may_be_encrypted(&item) => self.decrypt(key, Some(item)),
+                    other => other,
+                };
+            }
         }
+        // Boxed, so that the future of a direct read is small.
+        Box::pin(self.get_through(STACK, physical, key, deadline)).await
     }
 
     /// Reads one key, without decrypting its value.
@@ -556,6 +563,18 @@ impl StateStore<'_> {
         let fault = |gave_up: &GaveUp| Fault::new(entry, format!("{}: {gave_up}", what()));
         let result = result.map_err(|gave_up| given_up(fault(&gave_up), &gave_up))?;
         result.map_err(|error| self.apply_fault(error, entry, &what()))
+    }
+
+    /// Notes the revision of a write, or returns its error, with the effect that its `attempts` may have had.
+    fn end_write(
+        &self,
+        kind: WriteKind,
+        attempts: &OpenAttempts,
+        result: Result<Result<u64, ApplyError>, GaveUp>,
+    ) -> Result<(), Fault> {
+        let revision = self.written(kind, result).map_err(|fault| attempts.overall(fault))?;
+        self.revision.store(revision, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Runs an operation under the store's policy and records its metrics. `attempt` is given its deadline.

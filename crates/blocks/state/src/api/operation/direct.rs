@@ -2,7 +2,7 @@
 //!
 //! That is most requests. Each layer is a future that every poll passes through, and together they cost about as much as the store.
 
-use super::{StateStore, WriteKind, apply_class, read_class};
+use super::{StateStore, WriteKind, apply_class, faults::end_attempt, read_class};
 use crate::{AnyStore, ApplyError, GetError, Item, Store, codes};
 use outrigger_kernel::Mono;
 use outrigger_keyspace::Committed;
@@ -43,17 +43,16 @@ impl StateStore<'_> {
         applied: Result<Committed, ApplyError>,
     ) -> Result<(), Fault> {
         self.record(kind.name, started, apply_class, Ok(&applied));
-        let error = match applied {
-            Ok(committed) => {
-                self.revision.store(committed.revision, Ordering::Relaxed);
-                return Ok(());
-            }
-            Err(error) => error,
-        };
+        if let Ok(committed) = &applied {
+            self.revision.store(committed.revision, Ordering::Relaxed);
+            return Ok(());
+        }
 
+        // Only a failure needs its attempt counted.
+        let result = applied.map(|committed| committed.revision);
         let attempts = OpenAttempts::default();
         attempts.begin();
-        attempts.end(error.may_have_effect());
-        self.written(kind, Ok(Err(error))).map_err(|fault| attempts.overall(fault))
+        end_attempt(&attempts, &result);
+        self.end_write(kind, &attempts, Ok(result))
     }
 }

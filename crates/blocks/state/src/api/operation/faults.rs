@@ -8,7 +8,7 @@ use outrigger_keyspace::StoreFault;
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
     errors::{Effect, Entry, Fault},
-    policies::given_up,
+    policies::{OpenAttempts, given_up},
 };
 use std::{fmt::Display, sync::atomic::Ordering};
 use tonic::Code;
@@ -157,6 +157,11 @@ pub(in crate::api) fn item_error(fault: &Fault) -> String {
 fn with_status(fault: Fault, status: &StoreStatus) -> Fault {
     let http = StatusCode::from_u16(status.http).unwrap_or(fault.http());
     fault.status(http, i32::from(status.grpc).into())
+}
+
+/// Ends one of the `attempts` of a write.
+pub(super) fn end_attempt(attempts: &OpenAttempts, result: &Result<u64, ApplyError>) {
+    attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
 }
 
 pub(in crate::api) fn read_class<T>(result: &Result<T, GetError>) -> Class {

@@ -2,12 +2,11 @@
 
 use super::{Commit, Items, Layer, Read};
 use crate::{
-    AnyStore, ApplyError, Change,
-    api::operation::{StateStore, TRANSACT, apply_class, read_class},
+    AnyStore, Change,
+    api::operation::{StateStore, TRANSACT, apply_class, faults::end_attempt, read_class},
     codes,
 };
 use outrigger_server::{errors::Fault, policies::OpenAttempts};
-use std::sync::atomic::Ordering;
 
 pub(in crate::api::operation) struct Backing;
 
@@ -65,14 +64,12 @@ impl Layer for Backing {
                         Box::pin(backend.apply_with(changes, fences.clone(), also, deadline)).await
                     }
                 };
-                attempts.end(result.as_ref().err().is_none_or(ApplyError::may_have_effect));
+                end_attempt(attempts, &result);
                 result
             }
         };
 
         let result = store.run(operation, shard, deadline, apply_class, applying).await;
-        let revision = store.written(kind, result).map_err(|fault| attempts.overall(fault))?;
-        store.revision.store(revision, Ordering::Relaxed);
-        Ok(())
+        store.end_write(kind, attempts, result)
     }
 }
