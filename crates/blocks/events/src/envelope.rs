@@ -21,6 +21,7 @@ use new::{Data, NewEnvelope, Text};
 use outrigger_kernel::Wall;
 use outrigger_resources::json::without_bom;
 use outrigger_resources::spellings;
+use outrigger_server::names::JSON;
 use serde::{
     Deserialize, Serialize,
     de::{Deserializer, MapAccess, Visitor},
@@ -31,8 +32,6 @@ use text::{end_of_plain_string, end_of_value, write_string, write_time};
 
 /// The content type of an envelope.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
-/// The content type of most payloads.
-const JSON: &str = "application/json";
 /// Most envelopes have no more members than this.
 const USUAL_MEMBERS: usize = 16;
 

@@ -2,9 +2,7 @@
 
 use outrigger_server::{
     Host,
-    metrics::{
-        AppMetrics, AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component,
-    },
+    metrics::{AppMetrics, Handles, LabelNames, LabelValue, TimedHandles, of_component},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -43,51 +41,37 @@ impl Outcome {
     }
 }
 
-/// The count and the latencies of one set of labels. Finding them costs ten times as much as recording, so callers keep them.
-#[derive(Debug)]
-pub(crate) struct Series {
-    count: AtomicCounter,
-    latency: AtomicHistogram,
+/// The metrics of the single deliveries that have this `outcome`. A caller that keeps them need not look up their labels again.
+pub(crate) fn of_deliveries(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &Arc<str>,
+    outcome: Outcome,
+) -> TimedHandles {
+    let families: &Families = metrics.families();
+    let labels = ingress_labels(component, topic, outcome);
+    TimedHandles {
+        count: families.ingress.of(metrics.labels(), labels.clone()),
+        latency: families.ingress_latency.of(metrics.labels(), labels),
+    }
 }
 
-impl Series {
-    /// Those of the single deliveries that have this `outcome`.
-    pub(crate) fn of_deliveries(
-        metrics: &AppMetrics,
-        component: &Arc<str>,
-        topic: &Arc<str>,
-        outcome: Outcome,
-    ) -> Self {
-        let families: &Families = metrics.families();
-        let labels = ingress_labels(component, topic, outcome);
-        Self {
-            count: families.ingress.of(metrics.labels(), labels.clone()),
-            latency: families.ingress_latency.of(metrics.labels(), labels),
-        }
-    }
-
-    fn of_publishes(
-        metrics: &AppMetrics,
-        component: &Arc<str>,
-        topic: &Arc<str>,
-        ok: bool,
-    ) -> Self {
-        let families: &Families = metrics.families();
-        let labels = [component.into(), ok.into(), topic.into()];
-        Self {
-            count: families.egress.of(metrics.labels(), labels.clone()),
-            latency: families.egress_latency.of(metrics.labels(), labels),
-        }
-    }
-
-    pub(crate) fn record(&self, took: Duration) {
-        self.count.add(1);
-        self.latency.observe(took);
+fn of_publishes(
+    metrics: &AppMetrics,
+    component: &Arc<str>,
+    topic: &Arc<str>,
+    ok: bool,
+) -> TimedHandles {
+    let families: &Families = metrics.families();
+    let labels = [component.into(), ok.into(), topic.into()];
+    TimedHandles {
+        count: families.egress.of(metrics.labels(), labels.clone()),
+        latency: families.egress_latency.of(metrics.labels(), labels),
     }
 }
 
 /// The series of an app's single publishes, by component, topic and success.
-type PublishSeries = Handles<(Arc<str>, Arc<str>, bool), Series>;
+type PublishSeries = Handles<(Arc<str>, Arc<str>, bool), TimedHandles>;
 
 pub(crate) fn published(
     host: &Host,
@@ -97,7 +81,7 @@ pub(crate) fn published(
     took: Duration,
 ) {
     let known = host.part().get_or_init(PublishSeries::default);
-    let make = || Series::of_publishes(&host.metrics, component, topic, ok);
+    let make = || of_publishes(&host.metrics, component, topic, ok);
     known.with((Arc::clone(component), Arc::clone(topic), ok), make, |series| series.record(took));
 }
 

@@ -100,13 +100,16 @@ pub(crate) const TIMED_LABELS_MAX: usize = 4;
 
 /// The metrics that record any other operation.
 #[derive(Debug)]
-pub(crate) struct TimedHandles {
-    pub(crate) count: AtomicCounter,
-    pub(crate) latency: AtomicHistogram,
+pub struct TimedHandles {
+    /// How many there were.
+    pub count: AtomicCounter,
+    /// How long they took.
+    pub latency: AtomicHistogram,
 }
 
 impl TimedHandles {
-    pub(crate) fn record(&self, took: Duration) {
+    /// Counts an operation and records its latency.
+    pub fn record(&self, took: Duration) {
         self.count.add(1);
         self.latency.observe(took);
     }

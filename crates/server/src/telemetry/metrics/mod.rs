@@ -24,7 +24,7 @@ pub use families::{
     Counters, Declared, FamilySet, Gauges, Histograms, MetricFamily, OPERATION, Registrar,
     of_component, plain,
 };
-pub use handles::Handles;
+pub use handles::{Handles, TimedHandles};
 pub use kinds::{AtomicCounter, AtomicGauge, AtomicHistogram, Bounds};
 pub use labels::{AppLabels, LabelNames, LabelValue};
 pub use paths::BadPathPattern;
@@ -376,7 +376,7 @@ impl AppMetrics {
         let status = served.status.as_u16();
         let labels = || [method.into(), served.path.into(), status.into()];
         let make = || handles::AppCallHandles {
-            timed: handles::TimedHandles {
+            timed: TimedHandles {
                 count: families.client_completed.of(app, labels()),
                 latency: families.client_latency.of(app, labels()),
             },
@@ -400,11 +400,11 @@ impl AppMetrics {
         labels: [LabelValue; N],
         took: Duration,
     ) {
-        let make = || handles::TimedHandles {
+        let make = || TimedHandles {
             count: count.of(&self.app, labels.clone()),
             latency: latency.of(&self.app, labels.clone()),
         };
-        let record = |metrics: &handles::TimedHandles| metrics.record(took);
+        let record = |metrics: &TimedHandles| metrics.record(took);
         if N > handles::TIMED_LABELS_MAX {
             return record(&make());
         }
@@ -422,7 +422,7 @@ impl AppMetrics {
     pub(crate) fn grpc_served(&self, method: &'static str, code: tonic::Code, took: Duration) {
         let families = &self.node.families;
         let labels = || [method.into(), status_label(code).into()];
-        let make = || handles::TimedHandles {
+        let make = || TimedHandles {
             count: families.grpc_completed.of(&self.app, labels()),
             latency: families.grpc_latency.of(&self.app, labels()),
         };

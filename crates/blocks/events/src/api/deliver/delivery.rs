@@ -26,14 +26,14 @@ use super::{
 use crate::{
     Delivery, Verdict,
     api::{PubsubComponent, event_types, observed},
-    metrics::{self, Outcome, Series},
+    metrics::{self, Outcome},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use outrigger_calls::{AppChannel, CallError};
 use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World, sandbox::InFlight};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_server::{
-    metrics::policies::Direction,
+    metrics::{TimedHandles, policies::Direction},
     observation::{self, EdgeKind, Observation},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
@@ -110,7 +110,7 @@ pub(super) struct Context {
     /// Records the policy's metrics, if there is a policy.
     watch: Option<Arc<dyn Watch>>,
     /// The metrics of acknowledged events, from the first on.
-    acked: OnceLock<Series>,
+    acked: OnceLock<TimedHandles>,
     /// When a failure of the app was last logged.
     failure_logged_at: Mutex<Option<Mono>>,
     /// Cancelled when the subscription is leaving: from then on an unreachable app is not waited for.
@@ -215,8 +215,12 @@ impl Context {
             Box::pin(self.call(transport, events, &mut span, deadline, None)).await
         } else if T::IS_CALL {
             // Without a policy and a deadline, the stack has nothing to do until the app is found unreachable.
-            let _in_flight = InFlight::new(self.world(), "a call of an app");
-            match self.attempt(transport, events, &span.trace, self.due(deadline)).await {
+            let first = {
+                // Only for the attempt: a test runtime counts as settled while it waits for an unreachable app.
+                let _in_flight = InFlight::new(self.world(), "a call of an app");
+                self.attempt(transport, events, &span.trace, self.due(deadline)).await
+            };
+            match first {
                 Ok(verdicts) => Ok(verdicts),
                 Err(refused) => {
                     Box::pin(self.call(transport, events, &mut span, deadline, Some(refused))).await
@@ -474,7 +478,7 @@ impl Context {
         let Self { pubsub, topic, .. } = self;
         match verdicts {
             [Verdict::Ack] if !self.bulk => {
-                let series = || Series::of_deliveries(metrics, pubsub, topic, Outcome::Success);
+                let series = || metrics::of_deliveries(metrics, pubsub, topic, Outcome::Success);
                 self.acked.get_or_init(series).record(took);
             }
             [verdict] if !self.bulk => {
