@@ -164,3 +164,28 @@ impl Survivor for Unsettled {
         drop(state);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Attempt, State};
+    use futures_util::FutureExt;
+    use outrigger_keyspace::Stamp;
+    use proptest::prelude::*;
+
+    fn ascending_stamps() -> Vec<Stamp> {
+        (250..270).flat_map(|revision| (0..3).map(move |index| Stamp { revision, index })).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn attempts_are_listed_in_the_order_of_the_topic(stamps in Just(ascending_stamps()).prop_shuffle()) {
+            let mut state = State::default();
+            for stamp in stamps {
+                let verdicts = std::future::pending().boxed().shared();
+                state.attempts.insert(stamp, Attempt { number: 1, verdicts, index: 0 });
+            }
+            let listed: Vec<_> = state.in_order().map(|(stamp, _)| *stamp).collect();
+            prop_assert_eq!(listed, ascending_stamps());
+        }
+    }
+}

@@ -16,6 +16,7 @@ mod failures;
 mod faults;
 mod faulty_engine;
 mod groups;
+mod known_topics;
 pub(crate) mod machine;
 mod order;
 mod problems;
