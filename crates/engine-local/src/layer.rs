@@ -236,7 +236,7 @@ impl Layer {
         if is_counter {
             return self.insert_counter(slot);
         }
-        let place = self.tree.insert(&*self.arena, slot);
+        let (place, _) = self.tree.insert(&*self.arena, slot);
         self.last_counter.take_if(|(counter, _)| place == Place::Taken(*counter));
         place
     }
@@ -249,8 +249,8 @@ impl Layer {
             self.last_counter = Some((slot, route));
             return Place::Taken(last);
         }
-        let place = self.tree.insert(&*self.arena, slot);
-        self.last_counter = Some((slot, self.tree.last_route()));
+        let (place, route) = self.tree.insert(&*self.arena, slot);
+        self.last_counter = Some((slot, route));
         place
     }
 

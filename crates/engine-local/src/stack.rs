@@ -139,7 +139,7 @@ impl Stack {
 
 impl Latest for Stack {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, ReadError> {
-        // The sequencer reads values only to add to them.
+        // Right for any key. It is tried first because the sequencer mostly reads a counter that it has just added to.
         match self.active.last_counter(key) {
             Some(value) => Ok(Some(value.clone())),
             None => Stack::get(self, key),

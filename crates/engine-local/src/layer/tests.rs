@@ -199,3 +199,88 @@ fn a_put_splits_an_extent_that_starts_in_an_earlier_leaf() {
         }
     }
 }
+
+/// Enough keys for a tree of three levels.
+const MANY_KEYS: u16 = 2_000;
+/// The first revision whose [`value`] has the length of a counter.
+const FIRST_COUNTER: u64 = 10_000_000;
+
+fn wide_key(number: u16) -> Bytes {
+    Bytes::copy_from_slice(&number.to_be_bytes())
+}
+
+/// One step over [`MANY_KEYS`].
+#[derive(Clone, Debug)]
+enum WideStep {
+    CountHot,
+    Count(u16),
+    Put(u16),
+    Delete(u16),
+    Clear(u16, u16),
+}
+
+fn wide_steps() -> impl Strategy<Value = Vec<WideStep>> {
+    let step = prop_oneof![
+        40 => Just(WideStep::CountHot),
+        5 => (0..MANY_KEYS).prop_map(WideStep::Count),
+        50 => (0..MANY_KEYS).prop_map(WideStep::Put),
+        4 => (0..MANY_KEYS).prop_map(WideStep::Delete),
+        1 => (0..MANY_KEYS, 1..20_u16).prop_map(|(from, count)| WideStep::Clear(from, from + count)),
+    ];
+    proptest::collection::vec(step, 4_000..6_000)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_hot_counter_is_never_stale_while_nodes_split(steps in wide_steps(), hot in 0..MANY_KEYS) {
+        let mut layer = Layer::default();
+        let mut model = BTreeMap::new();
+        for (step, at) in steps.iter().zip(1..) {
+            let mut put = |number: u16, revision: u64| {
+                layer.put(&wide_key(number), &value(revision));
+                model.insert(number, value(revision));
+            };
+            match *step {
+                WideStep::CountHot => put(hot, FIRST_COUNTER + at),
+                WideStep::Count(number) => put(number, FIRST_COUNTER + at),
+                WideStep::Put(number) => put(number, at),
+                WideStep::Delete(number) => {
+                    layer.delete(&wide_key(number));
+                    model.remove(&number);
+                }
+                WideStep::Clear(from, to) => {
+                    layer.clear(&KeyRange { start: wide_key(from), end: Some(wide_key(to)) });
+                    model.retain(|number, _| !(from..to).contains(number));
+                }
+            }
+
+            prop_assert_eq!(layer.get(&wide_key(hot)).flatten(), model.get(&hot));
+            let counter = layer.last_counter(&wide_key(hot));
+            if counter.is_some() || matches!(step, WideStep::CountHot) {
+                prop_assert_eq!(counter, model.get(&hot));
+            }
+        }
+
+        check_invariants(&layer)?;
+        for number in 0..MANY_KEYS {
+            prop_assert_eq!(layer.get(&wide_key(number)).flatten(), model.get(&number), "key {}", number);
+        }
+    }
+}
+
+#[test]
+fn a_counter_that_has_split_a_full_leaf_at_its_end_is_replaced() {
+    let mut layer = Layer::default();
+    let last_value = |number: u16| value(FIRST_COUNTER + 1 + u64::from(number));
+    for number in 0..MANY_KEYS {
+        layer.put(&wide_key(number), &value(FIRST_COUNTER));
+        layer.put(&wide_key(number), &last_value(number));
+    }
+
+    assert_eq!(layer.iter().count(), usize::from(MANY_KEYS));
+    for number in 0..MANY_KEYS {
+        assert_eq!(layer.get(&wide_key(number)), Some(Some(&last_value(number))));
+    }
+}

@@ -32,7 +32,6 @@ pub(super) trait Keys {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
     root: Arc<Node>,
-    last_route: Route,
 }
 
 /// The way from the root to an entry: its index in each node, as the digits of a number to the base [`NODE_MAX`], the root's lowest.
@@ -44,6 +43,9 @@ impl Route {
     const BASE: u64 = NODE_MAX as u64;
 
     /// This route from one node higher, where it begins with the entry `at`.
+    ///
+    /// At the end of a full leaf `at` is [`NODE_MAX`], which is no digit. That leaf is then split, so the route is stale in any case, and
+    /// [`Tree::replace`] checks the slot that a route leads to. The carry cannot overflow: [`DEPTH_MAX`] leaves a route far below 64 bits.
     fn below(self, at: usize) -> Self {
         Self(self.0 * Self::BASE + at as u64)
     }
@@ -117,8 +119,8 @@ impl Tree {
         node.entries.place(node.entries.search(keys, key))
     }
 
-    /// Inserts `slot` by its key. Returns what was at its place.
-    pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> Place {
+    /// Inserts `slot` by its key. Returns what was at its place, and a route that leads to it unless a node was split.
+    pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> (Place, Route) {
         let mut inserted =
             Inserted { place: Place::LeafStart, route: Route::default(), split: None };
         Arc::make_mut(&mut self.root).insert(keys, keys.key(slot), slot, &mut inserted);
@@ -130,13 +132,7 @@ impl Tree {
                 root.children.push(child);
             }
         }
-        self.last_route = inserted.route;
-        inserted.place
-    }
-
-    /// The route to the slot that was inserted last, unless that has split a node.
-    pub(super) fn last_route(&self) -> Route {
-        self.last_route
+        (inserted.place, inserted.route)
     }
 
     /// Replaces the slot `old` by `new`, which has the same key, without a search. Returns `false` if `route` does not lead to `old`.
@@ -612,7 +608,7 @@ mod tests {
                         if let Place::After(neighbour) = place {
                             prop_assert_eq!(Some(neighbour), before);
                         }
-                        prop_assert_eq!(tree.insert(&arena, slot), place);
+                        prop_assert_eq!(tree.insert(&arena, slot).0, place);
                         prop_assert_eq!(place.taken(), model.insert(key, slot));
                     }
                     Step::Remove(key) => {
@@ -637,11 +633,11 @@ mod tests {
         let mut arena: Vec<_> = (0..2_000).map(key).collect();
         arena.extend([1_500; 3].map(key));
         let mut tree = Tree::default();
-        for slot in 0..=2_000 {
+        for slot in 0..2_000 {
             tree.insert(&arena, slot);
         }
 
-        let route = tree.last_route();
+        let (_, route) = tree.insert(&arena, 2_000);
         let earlier = tree.clone();
         assert!(tree.replace(route, 2_000, 2_001));
         assert_eq!(tree.find(&arena, &key(1_500)), Some(2_001));
@@ -659,7 +655,7 @@ mod tests {
         let arena: Vec<_> = (0..1_000_u32).map(|number| number.to_be_bytes().to_vec()).collect();
         let mut tree = Tree::default();
         for slot in 0..1_000 {
-            assert_eq!(tree.insert(&arena, slot).taken(), None);
+            assert_eq!(tree.insert(&arena, slot).0.taken(), None);
         }
         assert_eq!(tree.begin().leaf.entries.len, NODE_MAX);
         assert_eq!(tree.seek(&arena, &500_u32.to_be_bytes()).slot(), Some(500));
