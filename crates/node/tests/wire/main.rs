@@ -41,6 +41,8 @@ mod outside;
 #[cfg(test)]
 mod payloads;
 #[cfg(test)]
+mod pending;
+#[cfg(test)]
 mod property;
 #[cfg(test)]
 mod scenarios;
