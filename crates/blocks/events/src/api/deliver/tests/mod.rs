@@ -8,6 +8,7 @@ mod gateway;
 mod grpc;
 mod http;
 mod http_server;
+mod in_flight;
 mod opening;
 mod serving;
 mod streams;
