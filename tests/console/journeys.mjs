@@ -131,6 +131,8 @@ const journeys = {
     await follow("refund-2");
     await act("Suspend", "is suspended");
     await act("Resume", "is resumed");
+    // Only durable functions can be cancelled.
+    assert.equal(await page.getByRole("button", { name: "Cancel workflow" }).count(), 0);
     await act("Terminate", "is terminated");
     await see("It was stopped");
   },

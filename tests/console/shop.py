@@ -1,11 +1,15 @@
 """The apps of a shop with planted trouble: slow stock, failing payments, events that are given up, failing workflows."""
+import asyncio
 import json
 import os
+import sys
+import threading
 import time
 import urllib.error
 import urllib.request
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 API = f"http://127.0.0.1:{os.environ['DAPR_HTTP_PORT']}/v1.0/"
 
@@ -123,9 +127,30 @@ def start_billing():
     runtime.start()
 
 
+def start_functions():
+    sys.path.insert(0, str(Path(__file__).parents[2] / "clients/python"))
+    from outrigger import Context, Signal, Worker, step, workflow
+
+    @step
+    def release_deposit() -> None:
+        print("released the deposit", flush=True)
+
+    @workflow
+    async def rental(ctx: Context) -> None:
+        ctx.compensate(release_deposit)
+        await ctx.wait(Signal("returned"))
+
+    async def work():
+        async with Worker(rental, release_deposit):
+            await asyncio.Event().wait()
+
+    threading.Thread(target=lambda: asyncio.run(work()), daemon=True).start()
+
+
 if os.environ["APP_ID"] == "orders":
     start_workflows()
 if os.environ["APP_ID"] == "billing":
     start_billing()
+    start_functions()
 ThreadingHTTPServer.request_queue_size = 64
 ThreadingHTTPServer(("127.0.0.1", int(os.environ["APP_PORT"])), App).serve_forever()

@@ -196,9 +196,20 @@ export function workflowJourneys({ page, shop, see, follow, open, act, inspect, 
       await act("Resume", "is resumed");
       await page.getByRole("cell", { name: "It was paused." }).waitFor();
     },
+    async "a durable function is cancelled, and runs its compensation"() {
+      await start("rental", "r1");
+      await visit("workflow?app=billing&id=r1");
+      await main.getByRole("button", { name: "Cancel workflow" }).waitFor();
+      await main.getByRole("button", { name: "Terminate" }).click();
+      await page.getByRole("dialog").getByText("Its compensations do not run").waitFor();
+      await page.keyboard.press("Escape");
+      await act("Cancel workflow", "r1 is being cancelled");
+      await see("It was stopped");
+      await until("the compensation", () => billing.log().includes("released the deposit"));
+    },
     async "the audit trail has these actions, and a reader sees none and may do none"() {
       const trail = JSON.parse(await shop.command("console", "audit", "-o", "json"));
-      const operations = ["RetryWorkflow", "StartWorkflowBatch", "CancelWorkflowBatch", "PauseSchedule", "ResumeSchedule", "RunSchedule"];
+      const operations = ["RetryWorkflow", "CancelWorkflow", "StartWorkflowBatch", "CancelWorkflowBatch", "PauseSchedule", "ResumeSchedule", "RunSchedule"];
       for (const operation of [...operations, "BackfillSchedule", "CancelScheduleBackfill", "PauseJob", "ResumeJob", "RunJob", "BackfillJob"]) {
         assert.ok(trail.some((it) => it.name === "operator" && it.app === "billing" && it.operation === operation), operation);
       }
@@ -221,7 +232,7 @@ export function workflowJourneys({ page, shop, see, follow, open, act, inspect, 
         assert.equal(await main.getByRole("button", { name: /^(Retry|Give result|Purge|Pause|Run now|Backfill)/ }).count(), 0, screen);
         assert.equal(await main.getByRole("checkbox").count(), 0, screen);
       }
-      for (const path of ["workflows/dapr/i7/retry", "workflow-batches/purge/start?all=true", "schedules/report/run", "job-schedules/remind%20all/run"]) {
+      for (const path of ["workflows/dapr/i7/retry", "workflows/dapr/r1/cancel", "workflow-batches/purge/start?all=true", "schedules/report/run", "job-schedules/remind%20all/run"]) {
         const request = { method: "POST", headers: { authorization: `Bearer ${token}` } };
         const response = await fetch(`${new URL(page.url()).origin}/api/v1/apps/billing/v1.0-alpha1/${path}`, request);
         assert.equal(response.status, 403, path);

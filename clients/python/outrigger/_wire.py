@@ -510,6 +510,7 @@ class WorkflowStatus(TypedDict):
     createdAt: str
     error: NotRequired[WorkflowFailure | None]
     instanceID: str
+    isFunction: NotRequired[bool]
     isSaga: NotRequired[bool]
     lastUpdatedAt: str
     parent: NotRequired[ParentWorkflow | None]

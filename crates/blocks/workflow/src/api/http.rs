@@ -145,6 +145,7 @@ async fn get(
         last_updated_at: shown_time(instance.updated_us),
         properties: properties(&found)?,
         is_saga: workflows.hub().extension().is_some(),
+        is_function: instance.is_function,
         ..details
     }))
 }

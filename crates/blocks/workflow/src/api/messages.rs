@@ -63,6 +63,9 @@ pub struct WorkflowStatus {
     /// Whether it is an instance of a saga.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_saga: bool,
+    /// Whether it is a durable function that has begun.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_function: bool,
 }
 
 /// The parent of a child workflow.

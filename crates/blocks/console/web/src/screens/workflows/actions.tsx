@@ -152,6 +152,13 @@ function UnfinishedActions({ app, it }: Subject) {
     await checkOpen(status);
     return `${id} is ${status.toLowerCase()}.`;
   };
+  const cancel = async () => {
+    await checkOpen();
+    await act(["cancel"]);
+    return it.runtimeStatus === "SUSPENDED"
+      ? `${id} is suspended, and will be cancelled when you resume it.`
+      : `${id} is being cancelled.`;
+  };
   const raise = async ({ name = "", data }: Record<string, string>) => {
     await checkOpen();
     await act(["raiseEvent", name], data?.trim() ? jsonIn(data, "The data") : undefined);
@@ -184,11 +191,24 @@ function UnfinishedActions({ app, it }: Subject) {
           run={halt("pause", "SUSPENDED")}
         />
       )}
+      {it.isFunction && (
+        <Action
+          label="Cancel workflow"
+          isDestructive
+          question={`Cancel ${id} and its child workflows?`}
+          detail="Its running steps end first. Then its compensations run."
+          run={cancel}
+        />
+      )}
       <Action
         label="Terminate"
         isDestructive
         question={`Terminate ${id} and its child workflows?`}
-        detail="Its code does not run again, so it undoes nothing that it has done."
+        detail={
+          it.isFunction
+            ? "Its compensations do not run, so it undoes nothing that it has done. To run them, cancel it instead."
+            : "Its code does not run again, so it undoes nothing that it has done."
+        }
         run={halt("terminate", "TERMINATED")}
       />
     </>

@@ -15,6 +15,7 @@ export type Instance = {
   waitsFor?: Wait[];
   traceID?: string;
   isSaga?: boolean;
+  isFunction?: boolean;
   parent?: { instanceID: string; appID: string };
   tags?: Record<string, string>;
   error?: WorkflowFailure | null;
