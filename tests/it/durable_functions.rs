@@ -1,7 +1,8 @@
 //! Workflows of our Python library beside those of the official SDK. `clients/scenarios` tests the libraries on their own.
 
 use anyhow::{Result, ensure};
-use outrigger_tests::{Folder, Start, tools};
+use outrigger_tests::{Folder, Start, eventually, ports, tools};
+use serde_json::json;
 use std::process::Command;
 
 const SECRET: &str = "4242-4242-4242-4242";
@@ -29,5 +30,26 @@ fn both_kinds_call_each_other_and_no_file_has_their_encrypted_data() -> Result<(
     node.stop()?;
     let found = Command::new("grep").args(["-rlaF", SECRET]).arg(data.path()).output()?;
     assert_eq!(String::from_utf8(found.stdout)?, "");
+    Ok(())
+}
+
+#[test]
+fn a_step_calls_an_actor_of_its_app_during_a_shutdown() -> Result<()> {
+    let python = tools::python()?;
+    let app = tools::root().join("tests/apps/python/late_actor_call.py");
+    let mut node = Start::run("shop", &[python.as_os_str(), app.as_os_str()])
+        .app_port(ports::free())
+        .flag("--dapr-graceful-shutdown-seconds", "30")
+        .environment("PYTHONPATH", tools::root().join("clients/python"))
+        .environment("PYTHONDONTWRITEBYTECODE", "1")
+        .ready()?;
+
+    let started = node.post("/v1.0/workflows/dapr/visit/start", &json!("ada"))?;
+    ensure!(started.status == 202, "{}", started.text());
+    eventually("the step", || node.log().contains("the step has begun").then_some(()));
+
+    node.stop()?;
+    ensure!(node.log().contains("the step has counted 2 visits"), "{}", node.log());
+    node.assert_no_panic();
     Ok(())
 }

@@ -133,12 +133,13 @@ impl Actors {
         self.hostings.lock().clear();
     }
 
-    /// Follows [`Actors::host`] when the runtime stops. If a turn that goes on calls an actor that has no host any more, this hosts
-    /// the types again, without reminders, until those turns have ended.
+    /// Follows [`Actors::host`] when the runtime stops. If a turn or a workflow's step that goes on calls an actor that has no host
+    /// any more, this hosts the types again, without reminders, until those turns and steps have ended.
     pub async fn finish_turns(
         &self,
         app: (Arc<dyn App>, &str),
         types: BTreeMap<String, TypeSettings>,
+        has_running_steps: impl Fn() -> bool,
     ) {
         let world = self.shared.world();
         let ended = CancellationToken::new();
@@ -152,7 +153,7 @@ impl Actors {
         };
 
         let ending = async {
-            while hosted.values().any(has_turn) {
+            while has_running_steps() || hosted.values().any(has_turn) {
                 world.sleep(Duration::from_millis(50)).await;
             }
             ended.cancel();

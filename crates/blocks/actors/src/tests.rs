@@ -275,7 +275,7 @@ async fn the_last_host_serves_the_calls_of_its_last_turns() {
         stop.cancel();
         shop.pass(1).await;
         let types = [(CART.0.to_owned(), TypeSettings::default())].into();
-        shop.actors.finish_turns((Arc::clone(&shop) as _, "here"), types).await;
+        shop.actors.finish_turns((Arc::clone(&shop) as _, "here"), types, || false).await;
     };
     assert_eq!(tokio::join!(biased; shop.ask("nest"), stopping).0, Ok(()));
 

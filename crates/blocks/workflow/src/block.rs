@@ -105,6 +105,10 @@ impl Lifecycle for WorkflowBlock {
         Box::pin(join_all(engines(host).map(|engine| engine.drain(grace))).map(drop))
     }
 
+    fn has_running_steps(&self, host: &Host) -> bool {
+        engines(host).any(Workflows::has_running_activities)
+    }
+
     fn close<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(join_all(engines(host).map(Workflows::close)).map(drop))
     }

@@ -191,9 +191,12 @@ impl Workflows {
     pub async fn drain(&self, grace: Duration) {
         self.expect_stop();
         self.hub().ownership.draining.cancel();
-        let is_idle =
-            || self.hub().activities.is_empty() && !self.hub().workers.has_unsent_activities();
-        poll_until(self.hub(), grace, is_idle).await;
+        poll_until(self.hub(), grace, || !self.has_running_activities()).await;
+    }
+
+    /// Whether an activity is with a worker of this process, or on its way there.
+    pub(crate) fn has_running_activities(&self) -> bool {
+        !self.hub().activities.is_empty() || self.hub().workers.has_unsent_activities()
     }
 
     /// Stores the results that are in memory and gives up all slots and claims, so that other processes take over at once.

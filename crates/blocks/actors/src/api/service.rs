@@ -266,12 +266,19 @@ impl Service {
                 Box::pin(self.actors.host_after(noting, app.clone(), types.clone(), stay.clone()))
                     .await;
                 if self.leaving.is_cancelled() {
-                    Box::pin(self.actors.finish_turns(app, types)).await;
+                    let has_running_steps = || self.has_running_steps();
+                    Box::pin(self.actors.finish_turns(app, types, has_running_steps)).await;
                 }
             }
         };
         tokio::join!(biased; watching, hosting, warning);
         stop.run_until_cancelled(world.sleep(RETRY_DELAY / 5)).await;
+    }
+
+    /// Whether the app has steps of workflows in flight.
+    fn has_running_steps(&self) -> bool {
+        let Some(host) = self.host.upgrade() else { return false };
+        host.blocks.lifecycle().any(|block| block.has_running_steps(&host))
     }
 
     pub(crate) fn has_named_types(&self) -> bool {

@@ -57,6 +57,11 @@ pub trait Lifecycle: Sync {
         Box::pin(ready(()))
     }
 
+    /// Whether the app has steps of this block in flight. They may call its actors, so the last host of those waits for them.
+    fn has_running_steps(&self, _host: &Host) -> bool {
+        false
+    }
+
     /// The listeners are about to close.
     fn close<'a>(&self, _host: &'a Host) -> BoxFuture<'a, ()> {
         Box::pin(ready(()))
