@@ -1,5 +1,7 @@
 """What a customer does while `outrigger simulate` injects faults."""
 
+from app import Payment, subscription
+
 from outrigger import CallFailed
 from outrigger.testing import Runtime
 
@@ -21,3 +23,6 @@ def pay(path: str, cents: int, key: str) -> None:
 
 pay("/deposit", 5000, key="deposit-1")
 pay("/charge", 1990, key="order-1")
+
+# The simulator moves the clock until this has ended. The money lasts for one month.
+client.workflows.start(subscription, Payment(customer="ada", cents=2000), id="subscription-1")
