@@ -124,7 +124,8 @@ def test_an_operator_reruns_an_instance_and_retries_from_a_step(site):
     trip = site.instance("trip").steer("refuse car").start("trip")
     assert trip.end()["rejected"]
     site.notes.write_text("")
-    trip.retry(**{"from": 1})
+    retried = site.command("retry", trip.id, "--from", "1")
+    assert "are discarded, compensations too" in retried.stderr
     trip.signal("go")
     assert (trip.result(), trip.notes()) == ("travelled", ["hotel", "flight", "car", "cleanup"])
     exported = [json.loads(line) for line in site.command("export").stdout.splitlines()]

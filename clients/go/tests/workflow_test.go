@@ -181,6 +181,17 @@ func TestAnIgnoredCancellationStartsNothing(t *testing.T) {
 	must(cancelled(handles, "handles").Result(ctx))
 }
 
+func TestAnIDStartsOneInstanceEvenIfThatNeverBegins(t *testing.T) {
+	rt := start(t)
+	w := define("never-begins", func(*workflow.Context) {})
+	handle := must(w.Start(ctx, rt.Client, none{}, workflow.WithID("once")))
+	is(t, handle.Cancel(ctx), nil)
+	eventually(t, "it has ended", func() bool { return must(handle.Status(ctx)).State == "TERMINATED" })
+
+	equal(t, must(w.Start(ctx, rt.Client, none{}, workflow.WithID("once"))).IsNew, false)
+	equal(t, must(w.Start(ctx, rt.Client, none{}, workflow.WithReusedID("once"))).IsNew, true)
+}
+
 func TestAPanicInAStepFailsItsAttempt(t *testing.T) {
 	rt := start(t)
 	broken := workflow.NewTxStep("broken", func(context.Context, *outrigger.Tx, none) (none, error) {

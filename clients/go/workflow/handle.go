@@ -31,6 +31,7 @@ const (
 	parameterApp      = "appID"
 	parameterInstance = "instanceID"
 	parameterRequest  = "requestID"
+	parameterReuse    = "reuseId"
 )
 
 // StartOption changes how an instance is started.
@@ -38,14 +39,17 @@ type StartOption func(url.Values)
 
 // WithID gives the instance an id. If an instance has it, you get that one, whatever its input, so a retry is safe.
 func WithID(id string) StartOption {
-	return func(query url.Values) { query.Set(parameterInstance, id) }
+	return func(query url.Values) {
+		query.Set(parameterInstance, id)
+		query.Set(parameterReuse, "false")
+	}
 }
 
 // WithReusedID is [WithID], except that an instance that has ended is replaced.
 func WithReusedID(id string) StartOption {
 	return func(query url.Values) {
 		query.Set(parameterInstance, id)
-		query.Set("reuseId", "true")
+		query.Set(parameterReuse, "true")
 	}
 }
 

@@ -86,6 +86,12 @@ async def impatient(ctx: Context) -> int:
     return winner
 
 
+@outrigger.workflow
+async def buggy(ctx: Context) -> None:
+    await ctx.step(save, "before the bug")
+    raise ValueError("the total is negative")
+
+
 async def until(condition: Callable) -> None:
     deadline = time.monotonic() + WAIT_SECONDS
     while not await condition():
@@ -132,6 +138,16 @@ async def main(client: AsyncClient) -> None:
     await race.signal(give_up)
     assert await race.result(timeout=WAIT_SECONDS) == 1
     race_is_over.set()
+
+    # The SDK's worker is asked too, and lacks the workflow. That must not hide the error.
+    paused = await workflows.start(buggy)
+
+    async def is_paused() -> bool:
+        return (await paused.status()).status == "STALLED"
+
+    await until(is_paused)
+    status = await paused.status()
+    assert "the total is negative" in (status.error or ""), status
 
 
 async def run() -> None:

@@ -55,6 +55,11 @@ pub(crate) fn is_control(event: &HistoryEvent) -> bool {
     )
 }
 
+/// Whether `event` reports that an activity has succeeded.
+pub(crate) fn is_result_of_step(event: &HistoryEvent) -> bool {
+    matches!(event.event_type, Some(EventType::TaskCompleted(_)))
+}
+
 /// The event number of the activity whose end `event` reports.
 pub(crate) fn activity_of(event: &HistoryEvent) -> Option<i32> {
     match &event.event_type {

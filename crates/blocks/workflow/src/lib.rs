@@ -94,7 +94,7 @@ pub use client::{
 pub use error::WorkflowError;
 pub use extension::{COMMAND_PREFIX, Extension, OperatorWait, REPEATED, RetryCommand, RetryRule};
 pub use findings::Findings;
-pub use hub::{Action, Observer, Retention};
+pub use hub::{Action, Observer, Retention, Reuse};
 pub use index::Filter;
 pub use names::EngineName;
 pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};

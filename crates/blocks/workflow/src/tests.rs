@@ -14,6 +14,7 @@ mod events;
 mod fake_worker;
 mod family;
 mod flow;
+mod functions;
 mod lifecycle;
 mod problems;
 mod recorded;

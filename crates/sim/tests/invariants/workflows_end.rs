@@ -14,7 +14,7 @@ use crate::{
 };
 use outrigger_kernel::{StorageName, World};
 use outrigger_sim::Stream;
-use outrigger_workflow::{Start, Until, WorkflowError};
+use outrigger_workflow::{Reuse, Start, Until, WorkflowError};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, atomic::Ordering},
@@ -53,7 +53,8 @@ impl Ends {
         let (name, output) = form;
         let id = name.to_owned();
         let input = Some("1".to_owned());
-        let start = Start { id, name: name.to_owned(), input, is_unique: true, ..Start::default() };
+        let start =
+            Start { id, name: name.to_owned(), input, reuse: Reuse::No, ..Start::default() };
         match workflows.start(start).await {
             Ok(_) => member.note(&format!("has started {name}")),
             Err(WorkflowError::Exists(_)) => {}

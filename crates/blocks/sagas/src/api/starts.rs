@@ -8,7 +8,7 @@ use outrigger_server::{
     errors::{Fault, malformed},
     trace::Trace,
 };
-use outrigger_workflow::{Found, Start, Until, WorkflowError, api};
+use outrigger_workflow::{Found, Reuse, Start, Until, WorkflowError, api};
 use std::collections::BTreeMap;
 
 /// What a start has found.
@@ -31,7 +31,7 @@ pub(super) async fn start(
         name: name.to_owned(),
         input: (!input.is_null()).then(|| input.to_string()),
         tags,
-        is_unique: true,
+        reuse: Reuse::No,
         ..Start::default()
     };
 

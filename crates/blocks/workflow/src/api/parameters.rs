@@ -37,7 +37,7 @@ parameters! {
         app_id: Parameter = "appID",
         /// The id of the instance; by default a new one.
         id: Parameter = "instanceID",
-        /// With `false`, the request fails if an instance that has ended has the id, instead of replacing that instance. That is the default if it is a durable function.
+        /// Whether an instance that has the id and has ended is replaced; if not, the request fails. By default, a signal-with-start replaces any such instance, and a start any but a durable function.
         reuse_id: Parameter<bool> = "reuseId",
         /// A tag by which the instance can be found. Each tag is a parameter with its own `NAME`.
         tags: Tags = "tag.NAME",

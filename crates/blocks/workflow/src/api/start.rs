@@ -1,12 +1,11 @@
 //! The route that starts an instance. [`super::http::StartWorkflow`] is the same, with the query of release 0.4.
 
 use super::{
-    codes,
     messages::StartedWorkflow,
-    operation::{fault, find, start_once, text},
+    operation::{find, start_once, text},
     parameters::StartParameters,
 };
-use crate::{client::Start, read::record};
+use crate::{client::Start, hub::Reuse};
 use outrigger_server::{
     errors::{Fault, malformed},
     http::{Exchange, Request, answer::Json},
@@ -27,16 +26,17 @@ routes! {
 
 /// The start of the workflow `name` that `query` asks for, without an input.
 pub(super) fn start_of(name: &str, query: &StartParameters) -> Result<Start, Fault> {
-    let is_unique = match query.reuse_id.get().map(str::to_ascii_lowercase).as_deref() {
-        None | Some("true") => false,
-        Some("false") => true,
+    let reuse = match query.reuse_id.get().map(str::to_ascii_lowercase).as_deref() {
+        None => Reuse::Unspecified,
+        Some("true") => Reuse::Yes,
+        Some("false") => Reuse::No,
         Some(other) => return Err(malformed(&format!("reuseId is true or false, not {other:?}"))),
     };
     Ok(Start {
         id: query.id.get().unwrap_or_default().to_owned(),
         name: name.to_owned(),
         tags: query.tags.0.clone(),
-        is_unique,
+        reuse,
         ..Start::default()
     })
 }
@@ -47,14 +47,8 @@ async fn start(
 ) -> Result<Json<StartedWorkflow, 202>, Fault> {
     let [_, name] = request.path()?;
     let query = request.query();
-    let mut start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
+    let start = Start { input: text(request.bytes().await?)?, ..start_of(&name, &query)? };
     let workflows = find(x.host, query.app_id.get())?;
-    // As in the client libraries, the id of a durable function starts one instance unless the request says otherwise.
-    if query.reuse_id.get().is_none() && !start.id.is_empty() {
-        let earlier = record(workflows.space(), workflows.name(), &start.id).await;
-        let earlier = earlier.map_err(|error| fault(&codes::WORKFLOW_START, &error.into()))?;
-        start.is_unique = earlier.is_some_and(|earlier| earlier.is_function);
-    }
     let id = start_once((x.host, x.trace), &workflows, RequestKey::of_http(x)?, start).await?;
     Ok(Json(StartedWorkflow { id }))
 }

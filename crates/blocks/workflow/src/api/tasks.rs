@@ -8,6 +8,7 @@ use crate::{
     client::{Found, Order, Purge, PurgeMode, Rerun, Start, Until},
     error::WorkflowError,
     findings::Findings,
+    hub::Reuse,
     time::{micros, timestamp},
     workers::{WORKER_CONCURRENCY, WorkItem},
     workflows::Workflows,
@@ -97,7 +98,7 @@ async fn start(
         input: request.input,
         at: request.scheduled_start_timestamp,
         tags: request.tags,
-        is_unique: request.enforce_unique_instance_id,
+        reuse: if request.enforce_unique_instance_id { Reuse::No } else { Reuse::Unspecified },
         trace,
     };
     let instance_id = start_once((&x.host, &x.trace), &workflows, key, start).await?;

@@ -47,7 +47,7 @@ impl From<StoreFault> for FunctionError {
 
 impl Instance {
     /// Whether it is a durable function, or may turn out to be one in its first turn.
-    pub(super) fn may_be_function(&self) -> bool {
+    pub(crate) fn may_be_function(&self) -> bool {
         self.is_function || self.started_us == 0
     }
 }

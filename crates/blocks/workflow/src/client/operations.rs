@@ -5,7 +5,7 @@ use crate::{
     error::WorkflowError,
     events::unnumbered_event,
     functions::reserved::CANCEL,
-    hub::{Action, Signal, StartRequest, Subject},
+    hub::{Action, Reuse, Signal, StartRequest, Subject},
     names::check_id,
     read::record,
     record::Instance,
@@ -41,8 +41,8 @@ pub struct Start {
     pub at: Option<Timestamp>,
     /// Tags that are stored with the instance.
     pub tags: BTreeMap<String, String>,
-    /// Whether to reject the id even if the instance that has it has ended.
-    pub is_unique: bool,
+    /// Whether an instance that has the id and has ended is replaced.
+    pub reuse: Reuse,
     /// The trace context of the request.
     pub trace: Option<TraceContext>,
 }
@@ -51,7 +51,7 @@ impl Workflows {
     /// Starts an instance. Returns its id once the instance, and usually its first turn, is on disk.
     ///
     /// # Errors
-    /// [`WorkflowError::Exists`] while there is an instance with that id that has not ended; see [`WorkflowError`].
+    /// [`WorkflowError::Exists`] if an instance with that id has not ended, or is not to be [replaced](Reuse); see [`WorkflowError`].
     pub async fn start(&self, start: Start) -> Result<String, WorkflowError> {
         self.start_with(start, None).await
     }
@@ -70,7 +70,7 @@ impl Workflows {
         let mut engine = self;
         if let Some((definer, version)) = self.definer(&start.name).await? {
             start.version = Some(version);
-            start.is_unique = true;
+            start.reuse = Reuse::No;
             engine = definer;
         }
         for other in self.engines_in_use() {
@@ -131,13 +131,7 @@ impl Workflows {
         let (response, created) = oneshot::channel();
         hub.signal(
             &id,
-            Signal::Start(StartRequest {
-                event,
-                raised,
-                is_unique: start.is_unique,
-                receipt,
-                response,
-            }),
+            Signal::Start(StartRequest { event, raised, reuse: start.reuse, receipt, response }),
         );
         match created.await {
             Ok(created) => created.map(|()| id),

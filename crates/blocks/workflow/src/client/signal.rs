@@ -10,7 +10,7 @@ use super::operations::Start;
 use crate::{
     error::WorkflowError,
     events::unnumbered_event,
-    hub::{Action, Subject},
+    hub::{Action, Reuse, Subject},
     names::check_id,
     tables::{INSTANCES, Keys, Message, put},
     transaction::commit,
@@ -85,7 +85,7 @@ impl Workflows {
                 return Ok(false);
             };
             if record.has_ended() && !hub.keeps_events(&record) {
-                let is_free = !start.is_unique && !hub.keeps_id(&record);
+                let is_free = start.reuse != Reuse::No && !hub.keeps_id(&record);
                 return if is_free { Ok(false) } else { Err(taken()) };
             }
             if !hub.documents.is_same_workflow(&record.name, &start.name) {

@@ -35,13 +35,24 @@ pub(crate) enum Signal {
     Start(StartRequest),
 }
 
+/// Whether a start replaces an instance that has its id and has ended. A workflow with `reuseIds: false` is never replaced.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reuse {
+    /// It does, unless that is a durable function. A signal-with-start replaces those too.
+    #[default]
+    Unspecified,
+    /// It does.
+    Yes,
+    /// The start is refused.
+    No,
+}
+
 /// A client's request to start an instance.
 pub(crate) struct StartRequest {
     pub(crate) event: HistoryEvent,
     /// The event of a signal-with-start.
     pub(crate) raised: Option<Box<HistoryEvent>>,
-    /// Whether to reject the id even if the instance that has it has ended.
-    pub(crate) is_unique: bool,
+    pub(crate) reuse: Reuse,
     /// The request's idempotency key, which the first commit stores.
     pub(crate) receipt: Option<Receipt>,
     pub(crate) response: oneshot::Sender<Result<(), WorkflowError>>,

@@ -25,6 +25,7 @@ pub use action::Action;
 pub(crate) use action::Subject;
 pub(crate) use activities::Report;
 pub(crate) use documents::Documents;
+pub use mailboxes::Reuse;
 pub(crate) use mailboxes::{Mailbox, Signal, StartRequest};
 pub use observer::Observer;
 pub(crate) use ownership::{Ownership, REQUEST_TIMEOUT};

@@ -300,19 +300,16 @@ impl Runner {
         Ok(has_unread)
     }
 
-    /// Whether the next messages of the inbox have the result of a step that `commit` gives up.
+    /// Whether the unseen messages of the inbox may have the result of a step that `commit` gives up.
     async fn has_late_result(
         &self,
         tx: &Tx,
         commit: &Commit,
     ) -> Result<bool, TransactError<Failure>> {
-        // Behind a backlog, the turn would never get to that result, however often it ran.
-        if self.inbox.has_backlog {
-            return Ok(false);
-        }
         let unread = INBOX.range_after(&self.keys.pair(), self.inbox.seen);
         let run = self.record().map_or("", |record| &record.run);
-        for row in tx.scan(&unread, LATE_MESSAGES_MAX, Direction::Forward).await?.entries {
+        let late = tx.scan(&unread, LATE_MESSAGES_MAX, Direction::Forward).await?;
+        for row in late.entries {
             let message = INBOX.decode(row.value.bytes)?;
             if message.run == run
                 && decoded(&message.event).is_ok_and(|event| commit.gives_up(&event))
@@ -320,7 +317,8 @@ impl Runner {
                 return Ok(true);
             }
         }
-        Ok(false)
+        // If there are too many to search, the turn runs again after all have been seen.
+        Ok(late.more)
     }
 
     /// Wakes this instance and `others` once a commit with an unknown outcome can no longer happen.

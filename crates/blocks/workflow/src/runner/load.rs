@@ -1,13 +1,14 @@
 //! Reads a workflow instance, its history and its inbox from the key space, and keeps them while they are current.
 
 use super::{
-    loaded::{Events, Inbox, Loaded},
+    loaded::{Events, Inbox, Loaded, NewEvent},
     state::Runner,
 };
 use crate::{
-    events::decoded,
+    events::{decoded, is_result_of_step},
     functions::reserved::is_cancellation,
     history,
+    record::Instance,
     tables::{INBOX, INSTANCES, STARTS},
     workers::SMALL_BYTES,
 };
@@ -16,8 +17,18 @@ use outrigger_proto::workflows::HistoryEvent;
 use outrigger_work::{Limit, Scan};
 use std::{collections::HashSet, sync::Arc};
 
-/// How much of an inbox is in memory, and so the most that one turn is given.
+/// How much of an inbox is in memory, and so the most that one turn is given. A durable function may get as much again of the
+/// results of its steps, and of cancellations.
 const INBOX_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
+
+/// What the `events` of one kind leave of [`INBOX_MAX`].
+fn room_for(is_of_kind: fn(&HistoryEvent) -> bool, events: &[NewEvent]) -> Limit {
+    events.iter().filter(|new| is_of_kind(&new.event)).fold(INBOX_MAX, room_after)
+}
+
+fn room_after(room: Limit, new: &NewEvent) -> Limit {
+    Limit { rows: room.rows.saturating_sub(1), bytes: room.bytes.saturating_sub(new.bytes) }
+}
 
 impl Runner {
     /// The size of the events in memory.
@@ -69,23 +80,54 @@ impl Runner {
 
     async fn read_inbox(&mut self, snapshot: &dyn Snapshot) -> Result<(), StoreFault> {
         let inbox = &mut self.inbox;
-        let pair = self.keys.pair();
-        let rows = INBOX_MAX.rows.saturating_sub(inbox.events.len());
+        let known = inbox.events.len();
+        let rows = INBOX_MAX.rows.saturating_sub(known);
         let room = Limit { rows, bytes: INBOX_MAX.bytes.saturating_sub(inbox.bytes()) };
-        let mut next =
-            Scan::new(snapshot, &INBOX, INBOX.range_after(&pair, inbox.read)).limit(room);
+        let unread = INBOX.range_after(&self.keys.pair(), inbox.read);
+        let mut next = Scan::new(snapshot, &INBOX, unread).limit(room);
         while let Some(row) = next.next().await? {
             inbox.read = row.key.2;
-            inbox.add(row, true)?;
-            // A function that an error has paused can still be cancelled.
-            self.retries |= inbox.events.last().is_some_and(|new| is_cancellation(&new.event));
+            if let Some(new) = inbox.add(row)? {
+                inbox.events.push(new);
+            }
         }
+        inbox.taken_early.retain(|stamp| *stamp > inbox.read);
 
         inbox.has_backlog = next.has_more();
         if inbox.has_backlog {
-            let mut rest = Scan::new(snapshot, &INBOX, INBOX.range_after(&pair, inbox.seen));
-            while let Some(row) = rest.next().await? {
-                inbox.add(row, false)?;
+            Box::pin(self.read_backlog(snapshot)).await?;
+        }
+        // A function that an error has paused can still be cancelled.
+        self.retries |= self.inbox.events[known..].iter().any(|new| is_cancellation(&new.event));
+        Ok(())
+    }
+
+    /// Takes from the rest of the inbox what must not wait. For a durable function, that includes two kinds of event: its cancellations,
+    /// since a paused one never works its backlog off; and the results of its steps, which may have committed state and so must not
+    /// lose a race. The history has events in the order in which turns were given them, so a replay takes the same path.
+    async fn read_backlog(&mut self, snapshot: &dyn Snapshot) -> Result<(), StoreFault> {
+        let may_be_function = self.record().is_none_or(Instance::may_be_function);
+        let inbox = &mut self.inbox;
+        // Each kind has its own room, so that the results of a large fan-out do not keep a cancellation out.
+        let mut for_cancellations = room_for(is_cancellation, &inbox.events);
+        let mut for_results = room_for(is_result_of_step, &inbox.events);
+
+        let unseen = INBOX.range_after(&self.keys.pair(), inbox.seen);
+        let mut rest = Scan::new(snapshot, &INBOX, unseen);
+        while let Some(row) = rest.next().await? {
+            let stamp = row.key.2;
+            let Some(new) = inbox.add(row)? else { continue };
+            let room = if is_cancellation(&new.event) {
+                &mut for_cancellations
+            } else if is_result_of_step(&new.event) {
+                &mut for_results
+            } else {
+                continue;
+            };
+            if may_be_function && room.rows > 0 && room.bytes > 0 {
+                *room = room_after(*room, &new);
+                inbox.taken_early.insert(stamp);
+                inbox.events.push(new);
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use outrigger_proto::workflows::{HistoryEvent, history_event::EventType};
 use outrigger_work::Row;
 use prost::Message as _;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -131,6 +131,8 @@ pub(super) struct Inbox {
     pub(super) read: Stamp,
     /// The last stamp up to which controls and starts have been read.
     pub(super) seen: Stamp,
+    /// The stamps after `read` whose events have been taken from behind a backlog.
+    pub(super) taken_early: BTreeSet<Stamp>,
 }
 
 /// A stored request for an activity.
@@ -152,12 +154,11 @@ impl Inbox {
         self.events.is_empty() && !self.has_backlog && !has_urgent && self.request.is_none()
     }
 
-    /// Takes a message, unless it has been taken before. An event for a turn is passed over unless it `is_next`.
+    /// Takes a message, unless it has been taken before. An event for a turn is returned instead, since it may have to wait.
     pub(super) fn add(
         &mut self,
         row: Row<(EngineName, String, Stamp), Message>,
-        is_next: bool,
-    ) -> Result<(), StoreFault> {
+    ) -> Result<Option<NewEvent>, StoreFault> {
         let Row { key: (.., stamp), value: message, stored_key, revision, bytes } = row;
         Sealed::refuse(message.sealed.as_deref())?;
         let is_seen = stamp <= self.seen;
@@ -165,7 +166,7 @@ impl Inbox {
         let event = decoded(&message.event)?;
         if message.requested_by.is_some() {
             self.request = Some(Request { row: stored_key, revision, message, event });
-            return Ok(());
+            return Ok(None);
         }
 
         let Message { run, first_run, origin, ancestry, sender, heritage, .. } = message;
@@ -192,9 +193,9 @@ impl Inbox {
             if !is_seen {
                 self.starts.push_back(new);
             }
-        } else if is_next {
-            self.events.push(new);
+        } else if !self.taken_early.contains(&stamp) {
+            return Ok(Some(new));
         }
-        Ok(())
+        Ok(None)
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     error::WorkflowError,
     events::{failure, unnumbered_event},
     family,
-    hub::{Action, DENIED_MESSAGE, DENIED_TYPE, StartRequest, Subject},
+    hub::{Action, DENIED_MESSAGE, DENIED_TYPE, Reuse, StartRequest, Subject},
     names::EngineName,
     read::beginning,
     record::Instance,
@@ -46,13 +46,13 @@ impl Runner {
             previous.has_ended()
                 && (previous.claims.is_empty() || !Bug::RefuseIdAfterEnd.is_planted())
         };
-        let exists = self.loaded.is_some();
         let is_free = self.record().is_none_or(is_over);
 
         // Another app may replace only an instance that it could have started.
         let replaced =
             if is_free { self.record().map(|previous| previous.name.clone()) } else { None };
         if let Some(start) = self.inbox.starts.pop_front() {
+            // A child replaces any instance that has ended, since a retry starts it again under its id.
             let mut is_allowed = self.hub.admits(sender_of(&start), &start.event, "").await?;
             if is_allowed && let Some(name) = replaced {
                 let started = ExecutionStartedEvent { name, ..ExecutionStartedEvent::default() };
@@ -75,14 +75,9 @@ impl Runner {
             self.inherit(start.heritage);
         } else if let Some(request) = self.start_requests.pop_front() {
             let is_repeated = request.receipt.as_ref().is_some_and(Receipt::is_taken);
-            // An instance that has failed since a signal-with-start has looked for it gets the event instead.
-            let wants_event = |record| request.raised.is_some() && self.hub.keeps_events(record);
-            let is_unique = request.is_unique
-                || self
-                    .record()
-                    .is_some_and(|record| self.hub.keeps_id(record) || wants_event(record));
+            let is_kept = self.record().is_some_and(|previous| self.keeps(previous, &request));
             let allowed = match replaced {
-                _ if !is_free || exists && is_unique || is_repeated => {
+                _ if !is_free || is_kept || is_repeated => {
                     Err(WorkflowError::Exists(self.keys.instance.clone()))
                 }
                 Some(name) => {
@@ -108,6 +103,19 @@ impl Runner {
             }
         }
         Ok(Next::Again)
+    }
+
+    /// Whether `previous` keeps its id from `request` even after its end.
+    fn keeps(&self, previous: &Instance, request: &StartRequest) -> bool {
+        let is_signal = request.raised.is_some();
+        let is_refused = match request.reuse {
+            Reuse::Unspecified => previous.is_function && !is_signal,
+            Reuse::Yes => false,
+            Reuse::No => true,
+        };
+        // An instance that has failed since a signal-with-start has looked for it gets the event instead.
+        let wants_event = is_signal && self.hub.keeps_events(previous);
+        is_refused || wants_event || self.hub.keeps_id(previous)
     }
 
     /// The writes with which the children of the instance that is to be replaced remain descendants of its parent.

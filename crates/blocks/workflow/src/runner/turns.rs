@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     error::WorkflowError,
-    events::{activity_of, decoded, time_of, turn_started},
+    events::{activity_of, decoded, is_result_of_step, time_of, turn_started},
     record::{Instance, PendingTimer, START_TIMER, TURN},
     turn::{Turn, conclude},
     workers::{
@@ -158,9 +158,7 @@ impl Runner {
         let results = if self.inbox.has_backlog { &[][..] } else { &self.results };
         // A function gets the results of its steps before all else. They may have committed state, so nothing must win a race against them.
         let is_function = record.is_function;
-        let is_result = |event: &HistoryEvent| {
-            is_function && matches!(event.event_type, Some(EventType::TaskCompleted(_)))
-        };
+        let is_result = |event: &HistoryEvent| is_function && is_result_of_step(event);
         let arrived = self.inbox.events.iter().chain(results);
         let first = arrived.clone().filter(|new| is_result(&new.event));
         let mut new = Vec::new();

@@ -111,7 +111,7 @@ async fn ids_can_be_used_again_only_after_the_end() {
     assert_eq!(workflows.start(start("a", "event", "1")).await, taken);
 
     workflows.terminate("a", None, false).await.unwrap();
-    let unique = crate::Start { is_unique: true, ..start("a", "empty", "1") };
+    let unique = crate::Start { reuse: crate::Reuse::No, ..start("a", "empty", "1") };
     assert_eq!(workflows.start(unique).await, taken);
     workflows.start(start("a", "empty", "5")).await.unwrap();
     assert_eq!(end(&workflows, "a").await.1.as_deref(), Some("5"));

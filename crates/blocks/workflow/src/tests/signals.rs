@@ -2,7 +2,7 @@
 
 use super::{Setup, end, fake_worker, start};
 use crate::{
-    Start, TurnRequest, WORKER_CONCURRENCY, Work, WorkStream, WorkflowError, Workflows,
+    Reuse, Start, TurnRequest, WORKER_CONCURRENCY, Work, WorkStream, WorkflowError, Workflows,
     events::decoded,
 };
 use bytes::Bytes;
@@ -87,7 +87,7 @@ async fn an_instance_that_has_ended_is_started_again_unless_that_is_refused() {
         assert_eq!(end(&workflows, "a").await.1.as_deref(), Some(output));
     }
     let taken = Err(WorkflowError::Exists("a".to_owned()));
-    let unique = Start { is_unique: true, ..start("a", "event", "0") };
+    let unique = Start { reuse: Reuse::No, ..start("a", "event", "0") };
     assert_eq!(signal(&workflows, unique, "7").await, taken);
     workflows.start(start("a", "deaf", "0")).await.unwrap();
     assert_eq!(signal(&workflows, start("a", "event", "0"), "7").await, taken);

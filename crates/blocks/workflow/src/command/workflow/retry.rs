@@ -65,6 +65,12 @@ pub(super) async fn run(args: RetryArgs, context: &Context) -> Outcome {
     let retried = RetryWorkflow::call(&client, [COMPONENT, id]).json(&body).send(&what(id)).await?;
     let message = summary(&retried, body.result.is_some());
     output::done(client_args.output.format(), &message, "instanceID", &retried);
+    if let Some(step) = from {
+        output::note(&format!(
+            "Warning: any steps that began after the end of step {step} are discarded, compensations too. \
+             Their effects remain, and they run again if the code reaches them."
+        ));
+    }
     if retried.dropped_events > 0 {
         let count = retried.dropped_events;
         output::note(&format!("{count} events for it were not kept: raise them again."));
