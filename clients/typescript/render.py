@@ -40,6 +40,7 @@ OPERATIONS = [
     "StartSaga",
     "StartWorkflow",
     "TerminateWorkflow",
+    "PauseWorkflow",
     "TryLockAlpha1",
     "UnlockAlpha1",
     "UnregisterActorReminder",

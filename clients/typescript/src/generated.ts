@@ -172,6 +172,11 @@ export const terminateWorkflow = (component: string, id: string): Route => ({
   path: `/v1.0/workflows/${segment(component)}/${segment(id)}/terminate`,
 });
 
+export const pauseWorkflow = (component: string, id: string): Route => ({
+  method: "POST",
+  path: `/v1.0/workflows/${segment(component)}/${segment(id)}/pause`,
+});
+
 export const tryLockAlpha1 = (store: string): Route => ({
   method: "POST",
   path: `/v1.0-alpha1/lock/${segment(store)}`,
@@ -649,6 +654,7 @@ export type WorkflowStatus = {
   createdAt: string;
   error?: WorkflowFailure | null;
   instanceID: string;
+  isFunction?: boolean;
   isSaga?: boolean;
   lastUpdatedAt: string;
   parent?: ParentWorkflow | null;

@@ -148,6 +148,13 @@ export class Transport {
     return request.end(body);
   }
 
+  /** A request without a body as plain data, for another thread to send. */
+  plainRequest({ method, path }: Route): http.RequestOptions {
+    const { protocol, hostname, port, auth } = this.#address;
+    const headers = strings({ [TOKEN_HEADER]: this.#token });
+    return { protocol, hostname, port, auth, method, path: this.#prefix + path, headers };
+  }
+
   close(): void {
     this.#agent.destroy();
   }

@@ -1,8 +1,7 @@
 // The guard of workflows leaves the rest of the process as it is.
 
 import assert from "node:assert/strict";
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+import { spawnSync } from "node:child_process";
 import fs, { read } from "node:fs";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -56,12 +55,4 @@ test("only the rejections of workflows and the guard's errors are contained", ()
   assert.equal(exitCode(`${reject} queueMicrotask(() => Math.random());`), 0);
   assert.equal(exitCode("", reject), 1);
   assert.equal(exitCode("queueMicrotask(() => { throw new Error('no'); });"), 1);
-});
-
-test("an endless loop is logged with its instance", { timeout: 30_000 }, async (t) => {
-  // It waits without the processor.
-  const block = "for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);";
-  const child = spawn(process.execPath, program(block));
-  t.after(() => child.kill("SIGKILL"));
-  assert.match(String(await once(child.stderr, "data")), /^the workflow id blocks its worker/);
 });

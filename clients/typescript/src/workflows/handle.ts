@@ -25,7 +25,7 @@ import type {
 } from "./definitions.js";
 import { dump, load } from "./payloads.js";
 
-const COMPONENT = "dapr";
+export const COMPONENT = "dapr";
 /** A longer wait is made of several requests. */
 const POLL_MS = 30_000;
 

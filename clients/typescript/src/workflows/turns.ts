@@ -6,7 +6,7 @@ import { arm, disarm, unguarded } from "./guard.js";
 import { Instance, NotRegistered } from "./instance.js";
 import { Diverged } from "./journal.js";
 import { describe, type TurnResult, wellFormed } from "./payloads.js";
-import { Watchdog } from "./watchdog.js";
+import { type Suspension, Watchdog } from "./watchdog.js";
 
 /** Taken at once, since a test may fake it later. */
 const inNextTask = setImmediate;
@@ -30,8 +30,9 @@ export class Turns {
     private readonly workflows: ReadonlyMap<string, Workflow>,
     private readonly cacheSize: number,
     private readonly respond: (result: TurnResult) => void,
+    suspension?: Suspension,
   ) {
-    if (workflows.size > 0) this.#watchdog = new Watchdog();
+    if (workflows.size > 0) this.#watchdog = new Watchdog(suspension);
   }
 
   submit(item: TurnItem, maxBytes: number): void {
@@ -51,7 +52,7 @@ export class Turns {
   async #work(): Promise<void> {
     arm();
     for (let job; (job = this.#jobs[0]); this.#jobs.shift()) {
-      this.#watchdog?.watch(job.item.instance);
+      this.#watchdog?.watch(job.item);
       this.respond(await this.#serve(job));
     }
     this.#watchdog?.rest();

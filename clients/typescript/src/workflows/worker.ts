@@ -1,11 +1,13 @@
 // The worker, which runs an app's workflows and steps.
 
 import { Client } from "../client.js";
+import * as api from "../generated.js";
 import { MS_PER_SECOND } from "../time.js";
 import * as builtins from "./builtins.js";
 import { Connection } from "./connection.js";
 import { byName, declared, type Definition, type Step } from "./definitions.js";
 import { unguarded } from "./guard.js";
+import { COMPONENT } from "./handle.js";
 import { Steps } from "./steps.js";
 import { Turns } from "./turns.js";
 
@@ -78,13 +80,18 @@ export class Worker {
     const timeouts = Object.fromEntries(
       [...ownSteps].map(([name, step]) => [name, timeoutsOf(step)]),
     );
-    const turns = new Turns(byName("workflow", definitions), cacheSize, (result) => {
-      connection.respond("turns", result);
-    });
+    const { transport } = client.scope.store;
+    const turns = new Turns(
+      byName("workflow", definitions),
+      cacheSize,
+      (result) => {
+        connection.respond("turns", result);
+      },
+      (id) => transport.plainRequest(api.pauseWorkflow(COMPONENT, id)),
+    );
     const steps = new Steps(ownSteps, client, (result) => {
       connection.respond("steps", result);
     });
-    const { transport } = client.scope.store;
     const connection: Connection = new Connection(
       transport,
       { maxSteps, timeouts },
