@@ -719,6 +719,8 @@ type WorkflowStatus struct {
 	Error *WorkflowFailure `json:"error,omitempty"`
 	// The id of the instance.
 	InstanceID string `json:"instanceID"`
+	// Whether it is a durable function that has begun.
+	IsFunction bool `json:"isFunction,omitempty"`
 	// Whether it is an instance of a saga.
 	IsSaga bool `json:"isSaga,omitempty"`
 	// When it last changed.
