@@ -45,13 +45,6 @@ impl From<StoreFault> for FunctionError {
     }
 }
 
-impl Instance {
-    /// Whether it is a durable function, or may turn out to be one in its first turn.
-    pub(crate) fn may_be_function(&self) -> bool {
-        self.is_function || self.started_us == 0
-    }
-}
-
 impl Workflows {
     /// Raises an event, unless the instance has ended, or has got one with this `signal_id` before. It works for any workflow.
     pub(crate) async fn signal(

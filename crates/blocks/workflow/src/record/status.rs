@@ -24,6 +24,11 @@ impl Instance {
         self.ended_us > 0
     }
 
+    /// Whether it is a durable function, or may turn out to be one in its first turn.
+    pub(crate) fn may_be_function(&self) -> bool {
+        self.is_function || self.started_us == 0
+    }
+
     /// Whether the instance has work that no timer and no message stands for, so that a new owner must look at it.
     pub(crate) fn needs_owner(&self) -> bool {
         self.needs_worker() || !self.activities.is_empty() && !self.has_ended() && !self.is_queued()
