@@ -94,13 +94,12 @@ pub(super) async fn ask_each(
 
         outcome = match (refusal, outcome) {
             (None, _) => return Ok(Outcome::Response(responder, response)),
-            // The worker that has the function knows better what is wrong with it.
+            // A worker that has the code knows better what is wrong with it.
             (
-                Some(Refusal::Stall(StalledReason::VersionNotAvailable, _)),
+                Some(Refusal::Unknown | Refusal::Stall(StalledReason::VersionNotAvailable, _)),
                 stalled @ Outcome::Stalled(..),
-            ) if record.is_function => stalled,
+            ) => stalled,
             (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
-            (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
             (Some(Refusal::Unknown), _) => Outcome::Unknown(response),
         };
         if Bug::AskOneWorker.is_planted() {
