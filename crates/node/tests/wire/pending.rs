@@ -76,7 +76,7 @@ async fn a_read_during_which_the_first_mark_is_made_names_the_saga() {
 
     // There has been no mark yet, so the read skips the layers.
     let request = ::http::Request::get(format!("/v1.0/state/{STORE}/order"));
-    let request = request.body(body::empty()).unwrap();
+    let request = request.header("host", "localhost").body(body::empty()).unwrap();
     let reading = Box::pin(handle(Arc::clone(&node.host), Surface::Full, request));
     let saga = Box::pin(async {
         node.world.sleep(READ_DELAY / 2).await;
