@@ -32,12 +32,12 @@ pub enum Marker {
     ReadOnly,
     /// Most voters of a cluster do not respond.
     NoMajority,
-    /// A namespace makes more commits than its quota allows.
-    Throttled,
     /// The user of a store lacks a permission. Waiting does not end that.
     Denied,
     /// The runtime is a standby, whose background work waits for the takeover. That is no fault.
     Standby,
+    /// A namespace makes more commits than its quota allows.
+    Throttled,
 }
 
 impl Marker {
