@@ -52,6 +52,7 @@ mod callbacks;
 pub mod calls;
 pub mod clock;
 pub mod components;
+mod deprecated;
 pub mod errors;
 pub mod factory;
 mod from_store;
@@ -95,9 +96,10 @@ pub use components::{
     Component, Components, Registered, call_policies::CallPolicies, policy::ComponentPolicy,
     probe::Probe,
 };
+#[doc(hidden)]
+pub use deprecated::{Leftover, Queue, Waits};
 pub use errors::Fault;
 pub use from_store::FromStore;
-// The names that these had in release 0.4.
 pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_store};
 pub use host::{
     Host, HostParts, HostState, Shutdown,
@@ -118,8 +120,6 @@ pub use listener::{
 pub use outrigger_calls::RareHeaders;
 pub use peer_status::HostStatus;
 pub use pipeline::http::handle;
-#[doc(hidden)]
-pub use queues::{Backlog as Leftover, Carrier as Queue, Work as Waits};
 pub use random_id::fresh_id;
 pub use roles::lifecycle::HealthWatch;
 pub use telemetry::{metrics, observation, trace};
