@@ -13,7 +13,8 @@ use outrigger_server::{
     ownership::{Owned, Ownership, StoredRow},
     problems::{Apps, ListedProblem},
     quotes::{self, ERASED},
-    roles::{Diagnostics, Erasure, Lifecycle, Roles, Scaling, Storage},
+    recovery::{Ruling, RulingError, Unfinished},
+    roles::{Diagnostics, Erasure, Lifecycle, Recovery, Roles, Scaling, Storage},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -57,7 +58,7 @@ impl Block for TransactionsBlock {
             erasure: Some(&Self),
             diagnostics: Some(&Self),
             scaling: Some(&Self),
-            recovery: Some(&crate::restored::TransactionRecovery),
+            recovery: Some(&Self),
             ..Roles::default()
         }
     }
@@ -143,5 +144,24 @@ impl Scaling for TransactionsBlock {
             let open = crate::recovery::unsettled(space, &app).await?.len() as u64;
             Ok(if open > 0 { vec![("transactions", open)] } else { Vec::new() })
         })
+    }
+}
+
+impl Recovery for TransactionsBlock {
+    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
+        Box::pin(crate::restored::suspend(space))
+    }
+
+    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
+        Box::pin(crate::restored::unfinished(space, max))
+    }
+
+    fn rule<'a>(
+        &self,
+        space: &'a Space,
+        work: &'a Unfinished,
+        ruling: Ruling,
+    ) -> BoxFuture<'a, Result<(), RulingError>> {
+        Box::pin(crate::restored::rule(space, work, ruling))
     }
 }

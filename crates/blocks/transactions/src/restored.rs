@@ -5,12 +5,9 @@ use crate::{
     coordinator::{PAUSE_MAX, TIMEOUT},
     tables::{Decision, IDENTITIES, Identity, TIMERS, TRANSACTIONS, Timer, Transaction},
 };
-use outrigger_kernel::{BoxFuture, Deadline, StorageName, Wall};
+use outrigger_kernel::{Deadline, StorageName, Wall};
 use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
-use outrigger_server::{
-    FromStore,
-    recovery::{LOST, Recovery, Ruling, RulingError, Unfinished},
-};
+use outrigger_server::recovery::{LOST, Ruling, RulingError, Unfinished};
 use outrigger_work::{LEASE, Limit, Row, Scan, rewrite};
 
 /// The timer of a transaction that waits for an operator: the end of the year 9999.
@@ -40,7 +37,7 @@ pub(crate) async fn repair_times(space: &Space, latest: Wall) -> Result<u64, Sto
     .await
 }
 
-async fn rule(
+async fn rule_in(
     tx: Tx,
     work: &Unfinished,
     ruling: Ruling,
@@ -81,76 +78,65 @@ async fn rule(
     Ok(())
 }
 
-/// What a restore does to transactions.
-pub(crate) struct TransactionRecovery;
+/// Makes the undecided transactions wait for an operator, and notes that later ones may be lost.
+pub(crate) async fn suspend(space: &Space) -> Result<(), StoreFault> {
+    let is_undecided = |record: &Transaction| record.decision() == Decision::Undecided;
+    rewrite(space, &TRANSACTIONS, is_undecided, |tx, (app, _), record| {
+        record.write_with_timer(tx, app, NEVER_MS)
+    })
+    .await?;
+    let lost_after_ms = Some(space.now().0);
+    let note_loss = |tx: &Tx, app: &(StorageName,), identity| {
+        tx.put(&IDENTITIES, app, &Identity { lost_after_ms, ..identity }, None)
+    };
+    rewrite(space, &IDENTITIES, |identity| identity.lost_after_ms.is_none(), note_loss)
+        .await
+        .map(drop)
+}
 
-impl Recovery for TransactionRecovery {
-    fn suspend<'a>(&self, space: &'a Space) -> BoxFuture<'a, Result<(), StoreFault>> {
-        Box::pin(async {
-            let is_undecided = |record: &Transaction| record.decision() == Decision::Undecided;
-            rewrite(space, &TRANSACTIONS, is_undecided, |tx, (app, _), record| {
-                record.write_with_timer(tx, app, NEVER_MS)
-            })
+/// What waits for an operator; `max` transactions at most for each app.
+pub(crate) async fn unfinished(space: &Space, max: usize) -> Result<Vec<Unfinished>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut found = Vec::new();
+    for Row { key: (app,), value: identity, .. } in
+        Scan::new(&*snapshot, &IDENTITIES, IDENTITIES.range(&())).rows().await?
+    {
+        let waiting = TIMERS.range(&(app.clone(), NEVER_MS));
+        let timers = Scan::new(&*snapshot, &TIMERS, waiting)
+            .limit(Limit { rows: max, ..Limit::NONE })
+            .rows()
             .await?;
-            let lost_after_ms = Some(space.now().0);
-            let note_loss = |tx: &Tx, app: &(StorageName,), identity| {
-                tx.put(&IDENTITIES, app, &Identity { lost_after_ms, ..identity }, None)
+        for Row { key: (.., id), .. } in timers {
+            let Some(value) = snapshot.get(&TRANSACTIONS.key(&(app.clone(), id))).await? else {
+                continue;
             };
-            rewrite(space, &IDENTITIES, |identity| identity.lost_after_ms.is_none(), note_loss)
-                .await
-                .map(drop)
-        })
-    }
+            let record = TRANSACTIONS.decode(value.bytes)?;
+            let names = Vec::from_iter(record.parties.iter().map(|party| &*party.name)).join(",");
+            found.push(Unfinished::new(
+                "transaction",
+                &app,
+                &record.id,
+                names,
+                Wall(record.began_ms),
+            ));
+        }
 
-    fn unfinished<'a>(&self, space: &'a Space, max: usize) -> FromStore<'a, Unfinished> {
-        Box::pin(async move {
-            let snapshot = space.snapshot(Level::Linearizable).await?;
-            let mut found = Vec::new();
-            for Row { key: (app,), value: identity, .. } in
-                Scan::new(&*snapshot, &IDENTITIES, IDENTITIES.range(&())).rows().await?
-            {
-                let waiting = TIMERS.range(&(app.clone(), NEVER_MS));
-                let timers = Scan::new(&*snapshot, &TIMERS, waiting)
-                    .limit(Limit { rows: max, ..Limit::NONE })
-                    .rows()
-                    .await?;
-                for Row { key: (.., id), .. } in timers {
-                    let Some(value) = snapshot.get(&TRANSACTIONS.key(&(app.clone(), id))).await?
-                    else {
-                        continue;
-                    };
-                    let record = TRANSACTIONS.decode(value.bytes)?;
-                    let names =
-                        Vec::from_iter(record.parties.iter().map(|party| &*party.name)).join(",");
-                    found.push(Unfinished::new(
-                        "transaction",
-                        &app,
-                        &record.id,
-                        names,
-                        Wall(record.began_ms),
-                    ));
-                }
-
-                found.extend(
-                    identity
-                        .lost_after_ms
-                        .map(|ms| Unfinished::new(LOST, &app, LOST, String::new(), Wall(ms))),
-                );
-            }
-            Ok(found)
-        })
+        found.extend(
+            identity
+                .lost_after_ms
+                .map(|ms| Unfinished::new(LOST, &app, LOST, String::new(), Wall(ms))),
+        );
     }
+    Ok(found)
+}
 
-    fn rule<'a>(
-        &self,
-        space: &'a Space,
-        work: &'a Unfinished,
-        ruling: Ruling,
-    ) -> BoxFuture<'a, Result<(), RulingError>> {
-        Box::pin(async move {
-            let deadline = Deadline::after(&**space.world(), TIMEOUT);
-            let ruled = space.transact(deadline, |tx| rule(tx, work, ruling, space.now())).await;
-            ruled.map(drop).map_err(TransactError::into_error)
-        })
-    }
+/// Applies an operator's ruling to something that [`unfinished`] has returned.
+pub(crate) async fn rule(
+    space: &Space,
+    work: &Unfinished,
+    ruling: Ruling,
+) -> Result<(), RulingError> {
+    let deadline = Deadline::after(&**space.world(), TIMEOUT);
+    let ruled = space.transact(deadline, |tx| rule_in(tx, work, ruling, space.now())).await;
+    ruled.map(drop).map_err(TransactError::into_error)
 }
