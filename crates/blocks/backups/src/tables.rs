@@ -43,6 +43,16 @@ pub struct Status {
     pub is_lineage_partial: bool,
 }
 
+impl Status {
+    /// Whether the id and the lineage cover the whole past of the store. `was_restored` says whether it has a [`Restore`].
+    #[deprecated(note = "use `is_lineage_partial`")]
+    #[must_use]
+    pub fn knows_lineage(&self, was_restored: bool) -> bool {
+        let is_unrecorded = was_restored && self.lineage.is_empty();
+        !self.is_lineage_partial && !is_unrecorded
+    }
+}
+
 /// The last restore.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]

@@ -235,6 +235,13 @@ impl Relay {
         self.broker.name()
     }
 
+    /// Whether it forwards the same messages as `other`, if both are of one app.
+    #[deprecated(note = "use `outrigger_server::queues::Queue::serves`")]
+    #[must_use]
+    pub fn shares_queues(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.broker, &other.broker)
+    }
+
     /// The names of the state stores whose relays have messages of an app in `space`, whether or not they run.
     ///
     /// # Errors
