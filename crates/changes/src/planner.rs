@@ -18,6 +18,8 @@ pub struct Facts {
     pub is_running: bool,
     /// The components that work as they were, and not as they are wanted.
     pub outages: Vec<Outage>,
+    /// The components that cannot connect while this process runs those that they replace.
+    pub held_sessions: Vec<Outage>,
     /// What the store says about the names of sagas.
     pub sagas: Vec<SagaFinding>,
     /// The components that leave the embedded store, where something is in the way.
@@ -28,7 +30,7 @@ pub struct Facts {
     pub is_strict: bool,
 }
 
-/// A component whose server does not respond to its wanted settings.
+/// A component that cannot reach its server with its wanted settings.
 #[derive(Clone, Debug)]
 pub struct Outage {
     /// The name of the component.
@@ -130,6 +132,9 @@ pub fn plan(before: &Setup, wanted: &Setup, facts: &Facts) -> Plan {
 
     for Outage { component, why } in &facts.outages {
         steps.push(Step::new(Rule::ServerSilent, component, why));
+    }
+    for Outage { component, why } in &facts.held_sessions {
+        steps.push(Step::new(Rule::SessionHeld, component, why));
     }
     if !facts.allows_leftovers {
         steps.extend(facts.sagas.iter().map(|finding| fate_of_saga(finding, facts)));

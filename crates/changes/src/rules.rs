@@ -37,6 +37,8 @@ pub enum Rule {
     ServerSilent,
     /// An entry changes that defines a queue on the server.
     QueueRedefined,
+    /// A component needs the session at an MQTT broker that the component which it replaces still has.
+    SessionHeld,
     /// A default component would replace a declared one. A document is often missing for a moment during a deployment.
     DefaultTakesOver,
     /// Actors would get another store.
@@ -106,7 +108,7 @@ impl Rule {
             }
             Self::RenamedWithLocks => Verdict::Wait(Until::SagasEnd),
             Self::ServerSilent | Self::SagaUnchecked => Verdict::Wait(Until::ServerResponds),
-            Self::QueueRedefined => Verdict::Wait(Until::Restart),
+            Self::QueueRedefined | Self::SessionHeld => Verdict::Wait(Until::Restart),
             Self::DefaultTakesOver | Self::ActorsMove | Self::ActorsLoseStore => {
                 Verdict::Wait(Until::Confirmed)
             }

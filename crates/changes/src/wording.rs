@@ -60,6 +60,7 @@ impl fmt::Display for Step {
                 write!(f, "the component {subject} works, and would not with its new settings")
             }
             Rule::QueueRedefined => write!(f, "a reload cannot change {detail}"),
+            Rule::SessionHeld => write!(f, "component {subject} cannot be used"),
             Rule::DefaultTakesOver => {
                 write!(f, "the component {subject} would be replaced by the default one")
             }
@@ -136,6 +137,7 @@ impl Step {
                 .help(HOLDS_UP_OTHERS),
             Rule::QueueRedefined => Failure::new("OUTR-0016", Exit::Usage, what)
                 .why("RabbitMQ cannot redefine a queue, so undo the change, or restart as the manual says under \"Change a queue that exists\""),
+            Rule::SessionHeld => Failure::new("OUTR-0015", Exit::Usage, what).why(detail),
             Rule::DefaultTakesOver => Failure::new("OUTR-0015", Exit::Usage, what)
                 .help("put its file back, or restart the runtime to use the default components"),
             Rule::ActorsMove | Rule::ActorsLoseStore => Failure::new(LEFT_BEHIND, Exit::Failed, what)

@@ -1,6 +1,6 @@
 //! An app of this node as the [planner of changes](outrigger_changes) needs it, and the plan of its start.
 //!
-//! The other callers of the planner are `reload/change.rs`, `pod_resources/start.rs`, `components/moves.rs` and `dry_run.rs`.
+//! The other callers of the planner are `reload/{change,trial}.rs`, `pod_resources/start.rs`, `components/{moves,plugged}.rs` and `dry_run.rs`.
 
 use crate::{BLOCKS, Node, other_runtimes::Others};
 use outrigger_changes::{App, Occasion, review};
@@ -27,6 +27,11 @@ impl Node {
             allows_leftovers: self.settings.allows_leftovers,
             is_strict: self.settings.strictness == Strictness::Strict,
         }
+    }
+
+    /// The occasion of a change while its app runs.
+    pub(crate) fn occasion_of_reload(&self) -> Occasion {
+        if self.feed().is_some() { Occasion::RunningPod } else { Occasion::Reload }
     }
 }
 

@@ -456,7 +456,7 @@ async fn prepare(
     let mut built = Box::pin(building).await?;
     let referred = FilesVersion::of(&referred_files(&built.components));
     let queues = Box::pin(change.admit_components(&built.components)).await?;
-    components::moves::record_external(node, &built.unrecorded, change.occasion()).await?;
+    components::moves::record_external(node, &built.unrecorded, node.occasion_of_reload()).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })
 }

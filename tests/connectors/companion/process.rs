@@ -7,7 +7,7 @@ use nix::{
     unistd::getpgid,
 };
 use outrigger_tests::{App, Folder, Start, components::component, eventually, tools};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     fs,
     os::unix::fs::{PermissionsExt, symlink},
@@ -26,6 +26,32 @@ fn it_runs_only_while_a_type_needs_it() -> Result<()> {
     let (pid, _) = double.last_start()?;
     node.home.write("resources/c.yaml", &in_memory)?;
     eventually("its end", || kill(pid, None).err());
+    Ok(())
+}
+
+#[test]
+fn a_changed_mqtt_component_with_the_same_client_id_waits_for_a_restart() -> Result<()> {
+    let double = Double::new()?;
+    let bus = |name, qos| {
+        component(name, "pubsub.mqtt3", "v1", &[("url", "tcp://broker.invalid:1883"), ("qos", qos)])
+    };
+    let app = App::subscriber("bus", &["news"])?;
+    let start = |qos| double.runtime().app_port(app.port).resource("bus.yaml", &bus("bus", qos));
+    let mut node = start("1").ready()?;
+    eventually("a subscription", || (double.system.count("pulls news") >= 1).then_some(()));
+    for name in ["bus", "renamed"] {
+        let mut optional: Value = serde_json::from_str(&bus(name, "2"))?;
+        optional["spec"]["ignoreErrors"] = true.into();
+        node.home.write("resources/bus.yaml", &optional.to_string())?;
+        eventually("the refusal", || node.log().find(&format!("component {name} cannot be used")));
+        assert_eq!(node.post("/v1.0/publish/bus/news", &json!(1))?.status, 204);
+    }
+    ensure!(node.log().contains("restart to apply a change"), "{}", node.log());
+
+    node.stop()?;
+    let node = start("2").ready()?;
+    eventually("a subscription", || (double.system.count("pulls news") >= 2).then_some(()));
+    assert_eq!(node.post("/v1.0/publish/bus/news", &json!(1))?.status, 204);
     Ok(())
 }
 

@@ -182,6 +182,9 @@ fn examples(row: &str) -> Vec<Case> {
             change_of_rabbitmq(true, "{name: queuetype, value: quorum}", ""),
             change_of_rabbitmq(true, "", "queueType: quorum"),
         ]
+    } else if begins("You change an [MQTT") {
+        let held = Outage { component: "bus".to_owned(), why: String::new() };
+        vec![Case::default().with(|case| case.facts.held_sessions.push(held))]
     } else if begins("A default component") {
         let case = Case::default().wanting("old", default());
         let once_declared = |it: &mut Case| it.before.replaced_defaults.extend(["old".to_owned()]);

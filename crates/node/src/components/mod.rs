@@ -137,7 +137,7 @@ pub(super) async fn build(
         custom_types: BTreeSet::new(),
         unrecorded: Vec::new(),
         plugged: None,
-        needs_restart: false,
+        is_held_back: false,
         ping: Arc::default(),
     };
     builder.add_all(&components, &bodies).await?;
@@ -202,8 +202,8 @@ struct Builder<'a> {
     unrecorded: Vec<Unrecorded>,
     /// The connection to the pluggable component that serves the component being built.
     plugged: Option<Arc<Link>>,
-    /// Whether the last component cannot run beside the one that it replaces. To leave it out would end a component that works.
-    needs_restart: bool,
+    /// Whether the planner holds the change of the last component back. To leave it out would end a component that works.
+    is_held_back: bool,
     /// The ping that the connector of the component being built has offered.
     ping: Arc<OnceLock<Ping>>,
 }
@@ -304,7 +304,7 @@ impl Builder<'_> {
 
     /// Why `component` is left out after its `failure`; or that failure, if the component is required.
     fn go_without(&mut self, component: &Component, failure: Failure) -> Result<String, Failure> {
-        if self.needs_restart {
+        if self.is_held_back {
             return Err(failure);
         }
 

@@ -2,7 +2,7 @@
 
 use super::{Builder, backend, sandbox};
 use crate::{Node, blocks::BLOCKS, served_externally};
-use outrigger_changes::POSTPONED;
+use outrigger_changes::{Facts, Outage, POSTPONED, Setup};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_connectors::{
     has_connector,
@@ -155,11 +155,8 @@ impl Builder<'_> {
         let is_replacement = previous.is_some();
         let opened = link.open().await;
         let Err(why) = opened else { return Ok(Some(link)) };
-        // This is the one change that waits for a restart without the planner. That needs the built components, and this one cannot be
-        // built while the running one has its session. Only the connector can tell whether two components have the same.
         if link.session_holder().is_some_and(|holder| self.replaces(component, &holder)) {
-            self.needs_restart = true;
-            return Err(unusable(component, &why));
+            self.admit_held_session(component, why.to_string())?;
         }
 
         self.fetched.unopened.push(link);
@@ -168,6 +165,18 @@ impl Builder<'_> {
             Ok(_) => unusable(component, &why),
             Err(missing) => no_companion(component, &missing),
         })
+    }
+
+    /// Asks the planner about a `component` whose predecessor has its session. That cannot wait until all components are built,
+    /// because this one is not built without a connection.
+    fn admit_held_session(&mut self, component: &Component, why: String) -> Result<(), Failure> {
+        let held = Outage { component: component.head.name.clone(), why };
+        let facts = Facts { held_sessions: vec![held], ..Facts::default() };
+        let plan = outrigger_changes::plan(&Setup::default(), &Setup::default(), &facts);
+        let occasion = self.node.occasion_of_reload();
+        let Err(step) = plan.admit(&self.app.id, occasion) else { return Ok(()) };
+        self.is_held_back = true;
+        Err(step.failure(occasion).at(&component.origin))
     }
 
     /// Whether [`Self::plug`] would connect `component` to a program.

@@ -2,7 +2,7 @@
 
 use crate::{Node, components::Fingerprint, other_runtimes::Others, resources::Loaded};
 use outrigger_changes::{
-    Occasion, POSTPONED, Plan, Rule,
+    POSTPONED, Plan, Rule,
     review::{self, Reload},
 };
 use outrigger_command::failure::{Exit, Failure};
@@ -18,10 +18,6 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
-    pub(crate) fn occasion(&self) -> Occasion {
-        if self.node.feed().is_some() { Occasion::RunningPod } else { Occasion::Reload }
-    }
-
     /// Fails if the documents alone hold it back. `declared` has the names of all components that the app's files have had.
     pub(crate) fn admit_documents(&self, declared: &BTreeSet<String>) -> Result<(), Failure> {
         let documents = self.loaded.documents(&self.host.app_id, &self.host.namespace);
@@ -59,7 +55,7 @@ impl Change<'_> {
 
     fn admit(&self, plan: &Plan) -> Result<(), Failure> {
         let app_id = &self.host.app_id;
-        let occasion = self.occasion();
+        let occasion = self.node.occasion_of_reload();
         let Err(step) = plan.admit(app_id, occasion) else { return Ok(()) };
         let failure = step.failure(occasion);
         // For the other rules, the mistake may as well be in another document.
