@@ -14,6 +14,7 @@
 //! | `setup.rs` | the [`Record`] of each component, and the [`Setup`] of an app | no |
 //! | `rules.rs` | the table of rules with their verdicts, and what each [`Occasion`] does with a verdict | no |
 //! | `planner.rs` | which rule applies | no |
+//! | `partial.rs` | the signs that a pod has only a part of a change | no |
 //! | `wording.rs`, [`moves`] | a step as a message; a move from the embedded store | no |
 //! | [`ledger`] | the stored records, with what earlier releases have stored | yes |
 //! | `survey.rs`, `sagas.rs` | the facts, from the blocks | yes |
@@ -30,6 +31,7 @@ pub mod handover;
 pub mod ledger;
 pub mod leftovers;
 pub mod moves;
+mod partial;
 mod planner;
 pub mod review;
 mod rules;
@@ -40,6 +42,7 @@ mod survey;
 mod tests;
 mod wording;
 
+pub use partial::Partial;
 pub use planner::{Detail, Facts, Outage, Plan, SagaFinding, Step, plan};
 pub use rules::{Occasion, Rule, Until, Verdict};
 pub use setup::{Documents, IdleOutbox, Record, Setup};

@@ -2,6 +2,7 @@
 
 use crate::{
     moves::{LeftBehind, Move, Obstacle, Stage},
+    partial::Partial,
     rules::{Rule, Verdict},
     setup::{Record, Setup},
 };
@@ -24,6 +25,8 @@ pub struct Facts {
     pub sagas: Vec<SagaFinding>,
     /// The components that leave the embedded store, where something is in the way.
     pub moves: Vec<Move>,
+    /// Set if the wanted resources may be only a part of the change.
+    pub partial: Option<Partial>,
     /// Whether the operator accepts that work stays behind.
     pub allows_leftovers: bool,
     /// Whether what may be right is refused too.
@@ -140,6 +143,9 @@ pub fn plan(before: &Setup, wanted: &Setup, facts: &Facts) -> Plan {
         steps.extend(facts.sagas.iter().map(|finding| fate_of_saga(finding, facts)));
     }
     steps.extend(facts.moves.iter().map(|moving| fate_of_move(moving, facts)));
+    if let Some(partial) = &facts.partial {
+        steps.extend(signs_of_part(partial, before, wanted, facts));
+    }
     steps.sort_by_key(|step| std::cmp::Reverse(step.rule.verdict()));
     Plan { steps }
 }
@@ -185,6 +191,25 @@ fn change_of_actors(before: &Setup, wanted: &Setup) -> Option<Step> {
         _ => Rule::ActorsMove,
     };
     Some(Step::new(rule, used, ""))
+}
+
+fn signs_of_part(partial: &Partial, before: &Setup, wanted: &Setup, facts: &Facts) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if let Some((saga, sign)) = partial.neither_name(before, wanted) {
+        steps.push(Step::new(Rule::HalfRenamed, saga, sign));
+    }
+    for (component, why) in partial.broken_components(before) {
+        steps.push(Step::new(Rule::LeftOut, component, why));
+    }
+    if let Some(sign) = partial.actors_fall_back(wanted) {
+        steps.push(Step::new(Rule::HalfRenamed, "", sign));
+    }
+    if !facts.allows_leftovers
+        && let Some(sign) = partial.both_names(before, wanted)
+    {
+        steps.push(Step::new(Rule::HalfRenamed, "", sign));
+    }
+    steps
 }
 
 /// `None` if a wanted component passes the work on, or the app has nothing to do with it.

@@ -9,6 +9,7 @@
 use crate::{
     ledger::{Ledger, queue_id},
     moves::Move,
+    partial::Partial,
     planner::{Facts, Outage, Plan, SagaFinding, plan},
     rules::{Rule, Until, Verdict},
     sagas::Sagas,
@@ -113,6 +114,14 @@ pub fn before_building(
     let before =
         Setup { replaced_defaults: declared.clone(), actor_store: None, ..Setup::of(in_use) };
     plan(&before, &Setup::of_documents(documents), &Facts::default())
+}
+
+/// Plans what [`at_reload`] cannot tell a running pod: whether its `new` components are only a part of a change.
+#[must_use]
+pub fn of_part(app: &App<'_>, old: &Components, new: &Components, partial: Partial) -> Plan {
+    // Only the reload knows whether there are actors that would move.
+    let before = Setup { actor_store: None, ..Setup::of(old) };
+    plan(&before, &Setup::of(new), &Facts { partial: Some(partial), ..app.facts() })
 }
 
 /// A reload whose components have been built.
@@ -306,7 +315,9 @@ pub fn from_outside<'a>(
         wanted.withdrawn.extend(withdrawn);
 
         let is_running = !backlog.is_empty() && others.any_runs().await;
-        let mut facts = Facts { backlog, is_running, outages, sagas, moves, ..app.facts() };
+        let partial = app.is_pod.then(Partial::default);
+        let mut facts =
+            Facts { backlog, is_running, outages, sagas, moves, partial, ..app.facts() };
         for step in plan(before, &wanted, &facts).steps {
             if step.rule.verdict() == Verdict::Wait(Until::WorkIsDone)
                 && !app.allows_leftovers

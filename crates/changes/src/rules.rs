@@ -59,6 +59,11 @@ pub enum Rule {
     SagaMayRepeat,
     /// A saga may have been renamed, and the store does not respond.
     SagaUnchecked,
+
+    /// A [part](crate::Partial) of a change looks like one half of the rename of a saga, or of the store of actors.
+    HalfRenamed,
+    /// A part of a change would leave out a component that works.
+    LeftOut,
 }
 
 /// What becomes of a change.
@@ -85,6 +90,8 @@ pub enum Until {
     Restart,
     /// An operator shows that it is meant. With files, a start shows that. Pods start at any time, so they need a setting.
     Confirmed,
+    /// The other resources of the change arrive, or a broken one is corrected.
+    ResourcesArrive,
 }
 
 impl Rule {
@@ -112,6 +119,7 @@ impl Rule {
             Self::DefaultTakesOver | Self::ActorsMove | Self::ActorsLoseStore => {
                 Verdict::Wait(Until::Confirmed)
             }
+            Self::HalfRenamed | Self::LeftOut => Verdict::Wait(Until::ResourcesArrive),
             Self::Stranded | Self::MoveNotAllowed | Self::MoveLeavesWork | Self::SagaRenamed => {
                 Verdict::Refuse
             }
@@ -154,7 +162,7 @@ impl Occasion {
             // A pod waits for a default by going without it, so any default that it has chosen is allowed.
             Self::NewPod { .. } if rule == Rule::DefaultTakesOver => false,
             Self::NewPod { is_confirmed } => match until {
-                Until::ServerResponds => true,
+                Until::ServerResponds | Until::ResourcesArrive => true,
                 // It is a restart, and it knows of a rename only from the records, which may be out of date.
                 Until::SagasEnd | Until::Restart => false,
                 Until::WorkIsDone | Until::Confirmed => !is_confirmed,

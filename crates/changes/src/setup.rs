@@ -4,7 +4,7 @@
 
 use outrigger_events::api::PubsubComponent;
 use outrigger_keyspace::Space;
-use outrigger_resources::{Body, Component, ValueSource};
+use outrigger_resources::{Body, Component, ValueSource, saga::WorkflowResource};
 use outrigger_server::{
     Adopts, Components,
     queues::{OpenQueue, Place, Queue},
@@ -64,7 +64,7 @@ pub struct IdleOutbox {
 }
 
 /// The components of an app.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Setup {
     /// The records, by the names of their components.
     pub records: BTreeMap<String, Record>,
@@ -76,6 +76,8 @@ pub struct Setup {
     pub replaced_defaults: BTreeSet<String>,
     /// The name of the store of its actors.
     pub actor_store: Option<String>,
+    /// Its sagas and workflows. The ledger does not store them.
+    pub workflows: Vec<WorkflowResource>,
 }
 
 impl outrigger_server::Component for Setup {}
@@ -113,7 +115,7 @@ impl Setup {
     /// Puts the setup of `components` among them. They were built from `documents`, in a runtime whose own store is `space`.
     pub fn attach(components: &mut Components, documents: &Documents<'_>, space: Option<&Space>) {
         let mut declared = Self::of_documents(documents).records;
-        let mut setup = Self::default();
+        let mut setup = Self { workflows: components.workflows.clone(), ..Self::default() };
         for built in &components.registered {
             let mut record = declared.remove(&built.name).unwrap_or_default();
             let state = components.of::<StateComponent>().get(&built.name);

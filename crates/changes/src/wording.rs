@@ -28,6 +28,7 @@ impl fmt::Display for Verdict {
             Self::Wait(Until::ServerResponds) => "wait for the server",
             Self::Wait(Until::Restart) => "wait for a restart",
             Self::Wait(Until::Confirmed) => "wait for confirmation",
+            Self::Wait(Until::ResourcesArrive) => "wait for the resources",
             Self::Refuse => "refuse",
         })
     }
@@ -142,6 +143,7 @@ impl Step {
                 .help("put its file back, or restart the runtime to use the default components"),
             Rule::ActorsMove | Rule::ActorsLoseStore => Failure::new(LEFT_BEHIND, Exit::Failed, what)
                 .help(format!("to leave that store, scale the app to zero until its resources are ready, and start it once with {ALLOW_LEFTOVERS_IN_POD}")),
+            Rule::LeftOut => Failure::new("OUTR-0012", Exit::Usage, what),
             Rule::SagaUnchecked => Failure::new(POSTPONED, Exit::Failed, what)
                 .help("the change is checked again as soon as it does"),
             Rule::SagaRenamed if !subject.is_empty() => {

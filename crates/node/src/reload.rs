@@ -9,7 +9,7 @@
 
 pub(crate) mod change;
 mod fed;
-mod trial;
+pub(crate) mod trial;
 mod unfinished;
 
 use super::{

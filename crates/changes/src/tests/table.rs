@@ -2,17 +2,20 @@
 
 use super::{Case, DUE, database, record};
 use crate::{
-    Documents, IdleOutbox, Occasion, Outage, Record, Rule, SagaFinding, Setup,
+    Documents, IdleOutbox, Occasion, Outage, Partial, Record, Rule, SagaFinding, Setup, Until,
+    Verdict,
     moves::{LeftBehind, Move, Obstacle, Stage, UncopiedChange},
 };
 use outrigger_kernel::StorageName;
-use outrigger_resources::{Body, Resource};
+use outrigger_resources::{Body, Resource, saga::API_VERSION};
 use outrigger_server::queues::{CachedStore, Content, Place, Queue, Work};
 use std::{collections::BTreeSet, path::Path};
 
 const PAGE: &str = include_str!("../../../../docs/operate/changing-components.md");
 const OUTBOX: Content = Content::Outbox(Place::Embedded);
 const DELAYED: Content = Content::Delayed(Place::Embedded);
+const LOW: &str = "event.data.order < 5000";
+const HIGH: &str = "event.data.order >= 5000";
 
 /// The cells of each row of the table whose header begins with `header`.
 fn table(header: &str) -> Vec<Vec<&'static str>> {
@@ -102,6 +105,43 @@ fn with_actors() -> Case {
     case.with(|case| case.before.actor_store = Some("old".to_owned()))
 }
 
+/// A pod goes from the sagas `before` to the `wanted` ones. All have the same steps and topic, and each has a name and a `when`.
+fn part_with_sagas(before: &[(&str, &str)], wanted: &[(&str, &str)], partial: Partial) -> Case {
+    let read = |(name, when): &(&str, &str)| {
+        let text = format!(
+            "apiVersion: {API_VERSION}\nkind: Saga\nmetadata: {{name: {name}}}\nscopes: [shop]\n\
+             spec: {{triggers: [{{pubsub: bus, topic: orders, when: '{when}'}}], steps: [{{name: pause, wait: {{for: 1s}}}}]}}\n"
+        );
+        let Body::Workflow(saga) = parse(&text).remove(0).body else { unreachable!() };
+        *saga
+    };
+    part(partial).with(|case| {
+        case.before.workflows = before.iter().map(read).collect();
+        case.wanted.workflows = wanted.iter().map(read).collect();
+    })
+}
+
+fn part(partial: Partial) -> Case {
+    Case::default().with(|case| case.facts.partial = Some(partial))
+}
+
+/// Actors would get the store `statestore` in place of `old`, while a component lags, and the components `changed` change.
+fn part_with_actors(changed: &str) -> Case {
+    let partial = Partial {
+        changed: [changed.to_owned()].into(),
+        lagging_component: Some("new".to_owned()),
+        actor_store: Some("old".to_owned()),
+        ..Partial::default()
+    };
+    part(partial).with(|case| case.wanted.actor_store = Some("statestore".to_owned()))
+}
+
+/// The component `old` is left out, as the component `changed` changes.
+fn part_without_component(changed: &str) -> Case {
+    let left_out = [("old".to_owned(), String::new())].into();
+    part(Partial { changed: [changed.to_owned()].into(), left_out, ..Partial::default() })
+}
+
 /// Changes that the row which begins with these words describes.
 fn examples(row: &str) -> Vec<Case> {
     let begins = |words| row.starts_with(words);
@@ -115,6 +155,11 @@ fn examples(row: &str) -> Vec<Case> {
             Case::default().having("old", record(&[])).wanting("old", moved),
             change_of_rabbitmq(true, "{name: password, value: new}", "routingKey: a"),
             change_of_rabbitmq(false, "{name: queueType, value: quorum}", "queueType: quorum"),
+            part_with_sagas(&[("old", LOW)], &[("old", LOW), ("new", HIGH)], Partial::default()),
+            part_with_sagas(&[("old", LOW)], &[], Partial::default()),
+            part_with_actors("statestore"),
+            part_without_component("old"),
+            part_without_component("other").having("old", record(&[])),
         ]
     } else if begins("Its work is [taken over]") {
         vec![
@@ -205,6 +250,18 @@ fn examples(row: &str) -> Vec<Case> {
         vec![renamed_saga(true), renamed_saga(false).with(strict), conflict]
     } else if begins("You may have renamed a saga") {
         vec![saga(SagaFinding::Unchecked)]
+    } else if begins("On Kubernetes, a resource may be half") {
+        let old = ("old", LOW);
+        let deleted = Partial { deleted_sagas: ["old".to_owned()].into(), ..Partial::default() };
+        let missing = Partial { missing_saga: Some("new".to_owned()), ..Partial::default() };
+        vec![
+            part_with_sagas(&[old], &[old, ("new", LOW)], Partial::default()),
+            part_with_sagas(&[old], &[old, ("new", HIGH)], deleted),
+            part_with_sagas(&[old], &[], missing),
+            part_with_actors("old"),
+        ]
+    } else if begins("On Kubernetes, the new version") {
+        vec![part_without_component("old").having("old", record(&[]))]
     } else {
         panic!("the manual has a row without an example: {row}")
     }
@@ -240,7 +297,7 @@ fn each_change_gets_the_verdict_of_its_row() {
     }
     for (case, rule) in exceptions() {
         let plan = case.plan();
-        assert!(plan.has(&[rule]) && plan.verdict() == crate::Verdict::Apply, "{case:#?}");
+        assert!(plan.has(&[rule]) && plan.verdict() == Verdict::Apply, "{case:#?}");
     }
 }
 
@@ -271,6 +328,10 @@ fn each_process_waits_as_the_manual_says() {
     for rule in rules_of_rows() {
         let row = rows.iter().find(|row| row[0] == rule.verdict().to_string()).unwrap();
         for (occasion, cell) in occasions.into_iter().zip(&row[1..]) {
+            if *cell == "does not occur" {
+                assert_eq!(rule.verdict(), Verdict::Wait(Until::ResourcesArrive));
+                continue;
+            }
             let is_held =
                 ["waits", "fails"].contains(cell) && !exceptions.contains(&(rule, occasion));
             assert_eq!(occasion.is_held_by(rule), is_held, "{rule:?} at {occasion:?}");

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 const DEFAULT: &str = "Default";
 pub(crate) const COMPONENT: &str = "Component";
 pub(crate) const GATEWAY: &str = "Gateway";
+pub(crate) const SAGA: &str = "Saga";
 /// The codes of a change that would work, but must not replace what is running.
 const OBJECTIONS: [&str; 2] = [POSTPONED, LEFT_BEHIND];
 /// Where Kubernetes mounts the pod's own credentials, unless the pod does without.
@@ -269,7 +270,12 @@ pub(crate) fn is_of_kind(key: &str, kind: &str) -> bool {
 
 /// The name of the default component with this key.
 pub(crate) fn default_name(key: &str) -> Option<&str> {
-    key.strip_prefix(DEFAULT)?.strip_prefix('/')
+    name_in(key, DEFAULT)
+}
+
+/// The name of the resource with this `key`, if it is of this `kind`.
+pub(crate) fn name_in<'a>(key: &'a str, kind: &str) -> Option<&'a str> {
+    key.strip_prefix(kind)?.strip_prefix('/')
 }
 
 pub(crate) fn component_key(name: &str) -> String {

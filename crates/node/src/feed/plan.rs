@@ -138,10 +138,14 @@ impl Plan {
         lagging.map(|(key, _)| key)
     }
 
-    /// Whether the resource `old` has been deleted, and `new` is not in force yet.
-    pub(crate) fn may_replace(&self, old: &str, new: &str) -> bool {
-        !self.in_force.contains_key(new)
-            && self.received.as_ref().is_some_and(|received| !received.set.offers.contains_key(old))
+    /// The keys of the resources in `selection` that have been deleted.
+    pub(crate) fn deleted<'a>(
+        &'a self,
+        selection: &'a Selection,
+    ) -> impl Iterator<Item = &'a String> {
+        selection.keys().filter(|key| {
+            self.received.as_ref().is_some_and(|received| !received.set.offers.contains_key(*key))
+        })
     }
 
     /// Whether `change` goes back to an earlier generation of the same object.

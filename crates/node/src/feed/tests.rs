@@ -220,6 +220,13 @@ fn component(name: &str, specs: &[(i64, &Value)]) -> Offer {
     offer("Component", name, specs)
 }
 
+/// A resource that the controller has no valid version of.
+fn invalid(kind: &str, name: &str) -> Offer {
+    let mut invalid = offer(kind, name, &[]);
+    invalid.item.problem = Some("it is not valid".to_owned());
+    invalid
+}
+
 fn store(is_for_actors: &str) -> Value {
     json!({ "type": STORE, "metadata": [{ "name": "actorStateStore", "value": is_for_actors }] })
 }
@@ -433,6 +440,20 @@ async fn a_second_name_of_a_saga_waits_until_the_first_is_deleted_or_they_divide
 
     pod.send(&[&broker, &renamed, &saga("upper", 1, HIGH)]).await;
     assert_eq!(pod.sagas(), ["renamed", "upper"]);
+}
+
+#[tokio::test]
+async fn a_deleted_saga_stays_while_one_that_may_be_its_new_name_cannot_be_loaded() {
+    let memory = tempfile::tempdir().unwrap();
+    let broker = component("pubsub", &[(1, &json!({ "type": "pubsub.outrigger" }))]);
+    let mut pod = Pod::start(memory.path(), &[]);
+    pod.send(&[&broker, &saga("old", 1, "true")]).await;
+
+    let report = pod.send(&[&broker, &invalid("Saga", "renamed")]).await;
+    assert!(report.refusals["Saga/old"].contains("renamed to Saga/renamed"), "{report:?}");
+    assert_eq!(pod.sagas(), ["old"]);
+    pod.send(&[&broker]).await;
+    pod.until(|| pod.sagas().is_empty()).await;
 }
 
 #[test]

@@ -3,16 +3,16 @@
 //! `start.rs` makes the first choice, and `reload/fed.rs` the later ones. The planner keeps the choices of an app's pods from leaving
 //! data behind, and `siblings.rs` asks the running pods what the store cannot tell it.
 
-pub(crate) mod saga_names;
 pub(crate) mod siblings;
 pub(crate) mod start;
 
 use crate::{
     Node,
     components::DENIED,
-    feed::{Feed, Rejection, Selection, component_key},
+    feed::{Feed, Rejection, SAGA, Selection, component_key},
     resources::{self, Loaded},
 };
+use outrigger_changes::{Occasion, Plan, Rule};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kubernetes::feed::key;
 use outrigger_policies::resolution::Resolution;
@@ -65,6 +65,23 @@ pub(crate) fn read(
     let (configuration, issues) = resources::configuration(node, app)?;
     Resolution::read(&configuration, &node.world)?;
     Ok(Staged { loaded, configuration, issues })
+}
+
+/// Why a pod must not follow `plan` on this `occasion`, if it must not.
+pub(crate) fn objection(
+    feed: &Feed,
+    app_id: &str,
+    plan: &Plan,
+    occasion: Occasion,
+) -> Option<Rejection> {
+    let step = plan.admit(app_id, occasion).err()?;
+    let at_fault = match step.rule {
+        Rule::SagaRenamed => None,
+        Rule::HalfRenamed if step.subject.is_empty() => None,
+        Rule::HalfRenamed => Some(key(SAGA, &step.subject)),
+        _ => Some(component_key(&step.subject)),
+    };
+    Some(Rejection { key: at_fault, ..feed.rejection(step.failure(occasion)) })
 }
 
 /// The components that are left out although the configuration allows them, each with the reason.

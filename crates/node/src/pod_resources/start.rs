@@ -5,8 +5,7 @@
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
 use super::{
-    Staged, left_out, read,
-    saga_names::refuse_both_names,
+    Staged, left_out, objection, read,
     siblings::{Question, Siblings},
 };
 use crate::{
@@ -19,7 +18,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_changes::{
-    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Plan, Rule, Unchecked,
+    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Unchecked,
     ledger::Ledger,
     ping,
     review::{self, Outside},
@@ -120,26 +119,19 @@ impl Starter<'_> {
         Ok((staged, built))
     }
 
-    /// Builds a selection that this pod has not run before.
-    async fn build_new(&self, selection: &Selection) -> Result<(Staged, Built), Rejection> {
-        let (staged, built) = self.build(selection).await?;
-        refuse_both_names(self.node, &built.components, |_, _| false)
-            .map_err(|error| self.feed.rejection(error))?;
-        Ok((staged, built))
-    }
-
     async fn choose(
         &mut self,
         choice: &mut Choice<'_>,
         app: &App<'_>,
     ) -> Result<(Staged, Built), Rejection> {
         let siblings = find_siblings(self.node, app.name).await?;
+        let occasion = Occasion::NewPod { is_confirmed: app.allows_leftovers };
         // The newest selection that is allowed, although a component of it does not work.
         let mut last_resort = None;
         loop {
             let selection = choice.selection()?;
             let rejection = 'trial: {
-                let (staged, built) = match self.build_new(&selection).await {
+                let (staged, built) = match self.build(&selection).await {
                     Ok(first) => first,
                     Err(rejection) => break 'trial rejection,
                 };
@@ -153,7 +145,7 @@ impl Starter<'_> {
                 };
 
                 let plan = review::from_outside(app, outside).await?;
-                if let Some(objection) = self.objection(&plan) {
+                if let Some(objection) = objection(self.feed, &self.app.id, &plan, occasion) {
                     break 'trial objection;
                 }
                 let Some(suspect) = choice.suspect(components, &failures) else {
@@ -166,19 +158,11 @@ impl Starter<'_> {
 
             if !choice.step_back(&rejection) {
                 let (selection, plan) = last_resort.ok_or(rejection)?;
-                let first = self.build_new(&selection).await?;
+                let first = self.build(&selection).await?;
                 review::accept(app, &plan).await?;
                 return Ok(first);
             }
         }
-    }
-
-    /// Why a new pod must not start by `plan`, if it must not.
-    fn objection(&self, plan: &Plan) -> Option<Rejection> {
-        let occasion = Occasion::NewPod { is_confirmed: self.node.settings.allows_leftovers };
-        let step = plan.admit(&self.app.id, occasion).err()?;
-        let key = (step.rule != Rule::SagaRenamed).then(|| component_key(&step.subject));
-        Some(Rejection { key, ..self.feed.rejection(step.failure(occasion)) })
     }
 
     /// Pings the components that may have changed. Beside other pods that is all of them: a changed Secret makes no second version.

@@ -1,27 +1,24 @@
-//! Tries some changes of a [feed](crate::feed). Resources change one by one there, and pods start at any time, so it has rules
-//! that files do not need.
+//! Tries some changes of a [feed](crate::feed). Resources change one by one there, so the planner also gets what is still missing.
 
 use super::{Applied, GUARD_MISSING_FOR, Prepared, prepare, vanished_guards};
 use crate::{
     Node,
     feed::{
-        COMPONENT, Cause, Feed, GATEWAY, Rejection, Selection, component_key, is_of_kind,
+        COMPONENT, Cause, Feed, GATEWAY, Rejection, SAGA, is_of_kind, name_in,
         plan::{Change, Plan},
     },
-    pod_resources::{self, Staged, left_out, saga_names::refuse_both_names},
+    pod_resources::{self, Staged, left_out, objection},
     resources::Loaded,
 };
-use outrigger_changes::Setup;
-use outrigger_kernel::Deadline;
-use outrigger_kubernetes::feed::key;
+use outrigger_changes::{Occasion, Partial, review};
+use outrigger_kernel::{AppName, Deadline};
 use outrigger_server::Components;
-use outrigger_state::api::factory::actor_store::among;
+use outrigger_state::api::factory::actor_store;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-const SAGA: &str = "Saga";
 /// For how long a replica of the controller may lag without noticing. After that, an older generation is from a restore of etcd.
 const STALE_FOR: Duration = Duration::from_secs(120);
 
@@ -42,12 +39,13 @@ pub(super) struct Trial<'a> {
 
 impl Trial<'_> {
     pub(super) async fn run(&self, delays: &mut Delays) -> Result<Prepared, Rejection> {
-        let Self { node, feed, applied, .. } = *self;
-        let selection = self.plan.selection(self.changes);
-        for change in self.changes {
-            self.admit(change, &selection)?;
+        let Self { node, feed, applied, plan, changes, .. } = *self;
+        if let Some(Change { key, .. }) = changes.iter().find(|change| self.is_ignored(&change.key))
+        {
+            return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
         }
 
+        let selection = plan.selection(changes);
         let Staged { loaded, configuration, issues } =
             pod_resources::read(feed, node, applied.sidecar.settings(), &selection)
                 .map_err(|error| feed.rejection(error))?;
@@ -56,33 +54,20 @@ impl Trial<'_> {
         let prepared = prepare(node, applied, loaded, configuration, issues)
             .await
             .map_err(|error| feed.rejection(error))?;
-        let working = applied.sidecar.host().components.load_full();
-        self.keep_components(&working, &prepared.built.components)?;
-        self.keep_actors(&working, &prepared.built.components, &selection)?;
-        let is_renamed =
-            |old: &str, new: &str| self.plan.may_replace(&key(SAGA, old), &key(SAGA, new));
-        refuse_both_names(node, &prepared.built.components, is_renamed)
-            .map_err(|error| feed.rejection(error))?;
-        Ok(prepared)
+
+        let host = applied.sidecar.host();
+        let app = node.changing(AppName::new(&host.namespace, &host.app_id), Some(host));
+        let old = host.components.load_full();
+        let new = &prepared.built.components;
+        let of_part = review::of_part(&app, &old, new, partial(plan, changes, &old, new));
+        match objection(feed, &host.app_id, &of_part, Occasion::RunningPod) {
+            Some(objection) => Err(objection),
+            None => Ok(prepared),
+        }
     }
 
-    fn admit(&self, change: &Change, selection: &Selection) -> Result<(), Rejection> {
-        let Change { key, version } = change;
-        if !self.follows && !self.passed_over.contains(key) && !is_of_kind(key, GATEWAY) {
-            return Err(Rejection::of(key, "hot reload is off, so only new pods get this change"));
-        }
-
-        if version.is_none()
-            && is_of_kind(key, SAGA)
-            && let Some(heir) =
-                self.plan.lagging(SAGA, selection).find(|lagging| !selection.contains_key(*lagging))
-        {
-            return Err(Rejection::of(
-                key,
-                format!("it may have been renamed to {heir}, which is not loaded"),
-            ));
-        }
-        Ok(())
+    fn is_ignored(&self, key: &str) -> bool {
+        !self.follows && !self.passed_over.contains(key) && !is_of_kind(key, GATEWAY)
     }
 
     /// Holds back what may well be undone in a moment.
@@ -118,38 +103,28 @@ impl Trial<'_> {
         }
         outcome
     }
+}
 
-    /// Refuses a change that leaves a working component out, as a typo in its type does.
-    fn keep_components(&self, working: &Components, new: &Components) -> Result<(), Rejection> {
-        let is_lost = |key: &String| {
-            self.touches(key)
-                && working.registered.iter().any(|built| component_key(&built.name) == *key)
-        };
-        left_out(new)
-            .find(|rejection| rejection.key.as_ref().is_some_and(is_lost))
-            .map_or(Ok(()), Err)
-    }
-
-    /// Refuses to give actors a store by default, while the one that they are meant to get may be the one that is missing.
-    fn keep_actors(
-        &self,
-        working: &Components,
-        new: &Components,
-        selection: &Selection,
-    ) -> Result<(), Rejection> {
-        if let Some(store) = Setup::of(new).actor_store
-            && store != among(working)
-            && !self.touches(&component_key(&store))
-            && let Some(key) = self.plan.lagging(COMPONENT, selection).next()
-        {
-            let reason =
-                format!("actors would move to the store {store} while {key} is not loaded");
-            return Err(Rejection { key: None, reason, cause: Cause::Failure });
-        }
-        Ok(())
-    }
-
-    fn touches(&self, key: &str) -> bool {
-        self.changes.iter().any(|change| change.key == key)
+/// The facts about `changes` of `plan`, which lead from the `old` components to the `new` ones.
+pub(crate) fn partial(
+    plan: &Plan,
+    changes: &[Change],
+    old: &Components,
+    new: &Components,
+) -> Partial {
+    let selection = plan.selection(changes);
+    let component = |key: &String| name_in(key, COMPONENT).map(str::to_owned);
+    let saga = |key: &String| name_in(key, SAGA).map(str::to_owned);
+    let with_reason = |Rejection { key, reason, .. }: Rejection| Some((component(&key?)?, reason));
+    let lagging_component = plan.lagging(COMPONENT, &selection).find_map(component);
+    let missing_saga = plan.lagging(SAGA, &selection).find(|key| !selection.contains_key(*key));
+    let deleted_sagas = plan.deleted(&selection).filter_map(saga).collect();
+    Partial {
+        changed: changes.iter().filter_map(|change| component(&change.key)).collect(),
+        left_out: left_out(new).filter_map(with_reason).collect(),
+        lagging_component,
+        missing_saga: missing_saga.and_then(saga),
+        deleted_sagas,
+        actor_store: Some(actor_store::among(old).to_owned()),
     }
 }
