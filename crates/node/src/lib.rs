@@ -15,7 +15,7 @@
 //! | add each app | `start/app.rs` reads its `resources`, or chooses its `pod_resources/` from the `feed/`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
 //! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials` |
 //! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer on the `command_socket` |
-//! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner |
+//! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner, with answers from the `siblings` |
 //! | stop | `shutdown` |
 //!
 //! The invariant: this crate chooses the engine. What is built here is handed down as a key space, a world, a directory;
@@ -53,6 +53,7 @@ mod routing;
 mod served_externally;
 pub mod settings;
 mod shutdown;
+mod siblings;
 mod sidecar;
 mod start;
 pub mod state_features;

@@ -2,7 +2,7 @@
 
 pub use outrigger_membership::{peers::running, sockets::connect};
 
-use crate::{Node, pod_resources::siblings, stop_request, topic_tail};
+use crate::{Node, siblings, stop_request, topic_tail};
 use outrigger_coordination::App;
 use outrigger_events::Broker;
 use outrigger_locks::api::LockComponent;

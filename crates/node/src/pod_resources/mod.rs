@@ -1,9 +1,8 @@
 //! Reads and judges the resources that a pod chooses from its [feed](crate::feed).
 //!
 //! `start.rs` makes the first choice, and `reload/fed.rs` the later ones. The planner keeps the choices of an app's pods from leaving
-//! data behind, and `siblings.rs` asks the running pods what the store cannot tell it.
+//! data behind, and the running pods are [asked](crate::siblings) what the store cannot tell it.
 
-pub(crate) mod siblings;
 pub(crate) mod start;
 
 use crate::{

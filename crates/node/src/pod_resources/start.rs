@@ -1,13 +1,10 @@
 //! The first resources of a sidecar.
 //!
 //! A restarted container goes on with its copy. A new pod takes the newest version of each resource that works, and that the
-//! planner and its [siblings](super::siblings) allow. From an older version it then reloads, like any other pod. If a resource has
+//! planner and its [siblings](crate::siblings) allow. From an older version it then reloads, like any other pod. If a resource has
 //! none, the pod waits: it might otherwise run unprotected, keep data in the wrong place, or replace a pod that works.
 
-use super::{
-    Staged, left_out, objection, read,
-    siblings::{Question, Siblings},
-};
+use super::{Staged, left_out, objection, read};
 use crate::{
     Node,
     components::{self, Built},
@@ -15,6 +12,7 @@ use crate::{
         COMPONENT, Cause, Feed, Rejection, Selection, component_key, default_name, is_of_kind,
         receive,
     },
+    siblings::{Question, Siblings},
 };
 use futures_util::future::join_all;
 use outrigger_changes::{

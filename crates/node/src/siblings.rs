@@ -36,7 +36,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 10;
 const ASKED_MAX: usize = 32;
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Question {
+pub(crate) enum Question {
     /// Does the component work with another version than the one that has this digest?
     WorksOtherwise { name: String, salt: u64, digest: Vec<u8> },
     /// Would this queue be handed over now, if hot reload were not off?
@@ -46,7 +46,7 @@ pub(super) enum Question {
 }
 
 impl Question {
-    pub(super) fn works_otherwise(name: &str, version: &Version, salt: u64) -> Self {
+    pub(crate) fn works_otherwise(name: &str, version: &Version, salt: u64) -> Self {
         Self::WorksOtherwise { name: name.to_owned(), salt, digest: digest_of(version, salt) }
     }
 }
@@ -64,7 +64,7 @@ pub(crate) struct Siblings<'a> {
 }
 
 impl<'a> Siblings<'a> {
-    pub(super) async fn find(node: &'a Node, app: AppName<'_>) -> Result<Self, RegistryError> {
+    pub(crate) async fn find(node: &'a Node, app: AppName<'_>) -> Result<Self, RegistryError> {
         let mut processes = match node.engines.peers().and(node.engines.durable().ok().flatten()) {
             Some(space) => Registry::new(space).processes().await?,
             None => Vec::new(),
@@ -84,7 +84,7 @@ impl<'a> Siblings<'a> {
     }
 
     /// Whether any of them says yes; `None` if there are some, and none responds.
-    pub(super) async fn ask(&self, question: &Question) -> Option<bool> {
+    pub(crate) async fn ask(&self, question: &Question) -> Option<bool> {
         let world = &*self.node.world;
         let deadline = Deadline::after(world, RESPONSE_WITHIN);
         let mut responses = FuturesUnordered::new();
