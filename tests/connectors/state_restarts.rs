@@ -315,6 +315,45 @@ fn a_reload_that_renames_a_store_and_drops_its_keys_is_refused() -> Result<()> {
 }
 
 #[test]
+fn the_plan_for_a_running_app_gives_the_verdict_of_its_reload() -> Result<()> {
+    let mut system = System::new()?;
+    let folder = Folder::new("plan")?;
+    let data = system.data.path().to_owned();
+    let bus = redis_component("bus", "pubsub.redis", &system.broker.address(), &[]);
+    let plan_of = |store: &str| {
+        let file = folder.write("wanted.yaml", &[&*bus, store].join("\n---\n"))?;
+        Ok::<_, anyhow::Error>(plan("shop", &file, &data)?.1)
+    };
+    let left = |verdict, name| {
+        format!("{verdict}: events of the outbox are left behind under the name {name}")
+    };
+
+    // This event is left behind before the runtime starts.
+    system.leave_event(&component("old", "state.outrigger", "v1", &OUTBOX))?;
+    let external = system.in_redis("db", &OUTBOX);
+    system.broker.kill();
+    let start =
+        system.start(&external).environment("OUTRIGGER__RESOURCES__ALLOW_LEFTOVERS", "true");
+    let node = start.ready()?;
+    wait::eventually("the records", || {
+        (plan_of(&external).ok()? == [left("apply", "old")]).then_some(())
+    });
+
+    // Only the runtime can look into the database that these files no longer name.
+    let embedded = component("db", "state.outrigger", "v1", &[]);
+    let steps = plan_of(&embedded)?;
+    ensure!(steps.len() == 2 && steps.iter().all(|step| step.starts_with("apply")), "{steps:?}");
+    ensure!(transact(&node, "db", 1));
+    assert_eq!(plan_of(&embedded)?[0], left("wait for the work", "db"));
+    node.home.write("resources/changing.yaml", &embedded)?;
+    wait::within(wait::SOON * 4, "the wait", || node.log().find("outbox wait in db"));
+
+    system.broker.restart()?;
+    wait::within(wait::SOON * 4, "the reload", || node.log().find("resources reloaded"));
+    Ok(())
+}
+
+#[test]
 fn the_plan_gives_the_verdict_of_a_start_and_publishes_nothing() -> Result<()> {
     let mut system = System::new()?;
     let old = system.in_redis("old", &OUTBOX);

@@ -2,14 +2,14 @@
 
 use crate::{
     ledger::queue_id,
-    survey::{App, drain, work_from},
+    survey::{App, Unchecked, drain, work_from},
     wording::{how_to_empty, in_words},
 };
 use futures_util::future::join_all;
 use outrigger_kernel::{Wall, World};
 use outrigger_server::{
     Components, Host,
-    queues::{Content, OpenQueue, Work},
+    queues::{Content, OpenQueue, Queue, Work},
 };
 use std::{
     sync::{Arc, Weak},
@@ -37,6 +37,43 @@ pub async fn is_drained(
     }
     let open = queues.into_iter().max_by_key(|open| open.queue.name == name)?;
     Some(drain(app.world, &open).await != Work::Attended)
+}
+
+/// Whether one of `components` passes on the work of `queue`.
+///
+/// # Errors
+/// If the store does not say which queues they have.
+pub async fn has_queue(
+    app: &App<'_>,
+    components: &Components,
+    queue: &Queue,
+) -> Result<bool, Unchecked> {
+    Ok(find(app, components, queue).await?.is_some())
+}
+
+/// The work that a reload would wait for, if it took `queue` from `components`.
+///
+/// # Errors
+/// If the store does not say which queues they have.
+pub async fn work_in(
+    app: &App<'_>,
+    components: &Components,
+    queue: &Queue,
+) -> Result<Work, Unchecked> {
+    Ok(match find(app, components, queue).await? {
+        Some(open) => drain(app.world, &open).await,
+        None => Work::Empty,
+    })
+}
+
+async fn find(
+    app: &App<'_>,
+    components: &Components,
+    queue: &Queue,
+) -> Result<Option<OpenQueue>, Unchecked> {
+    let mut queues = app.open_queues(components);
+    app.resolve_names(&mut queues, app.response_deadline()).await?;
+    Ok(queues.into_iter().find(|open| open.queue.serves(queue)))
 }
 
 /// Keeps the `queues` of former components going, for the work that has entered them until the reload.

@@ -22,7 +22,7 @@
 //! | [`handover`], [`leftovers`] | what follows a change: former components finish their work, and what is left is listed | yes |
 //!
 //! To add a rule, give it a variant of [`Rule`], a case in `planner.rs`, and a row in `docs/operate/changing-components.md`.
-//! `tests/table.rs` holds the three together.
+//! `tests/table.rs` holds the three together, and the test `verdicts` of the crate `node` wants a change that reaches it.
 //!
 //! The invariant: acknowledged work is passed on by some component, or the change says where it stays.
 #![forbid(unsafe_code)]

@@ -13,7 +13,7 @@ use outrigger_server::queues::{Backlog, Content, Place, Queue, Work};
 pub struct Facts {
     /// The queues that have, or may have, work.
     pub backlog: Vec<Backlog>,
-    /// The queues that a runtime has let go of, and that none objects to leaving.
+    /// The queues that the runtimes of the app have let go of, or do without.
     pub released: Vec<Queue>,
     /// Whether a runtime of the app runs. It may still have the former components.
     pub is_running: bool,

@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | [`at_start`] | the ledger | a search, and a longer one on suspicion | it goes on |
 //! | [`at_reload`] | the components in use | asks those components | it goes on |
-//! | [`from_outside`] | the ledger | a search, and the word of the running pods | it fails; a pod needs only the ordered work |
+//! | [`from_outside`] | the ledger | a search, and the word of the running runtimes | it fails; a pod needs only the ordered work |
 
 use crate::{
     ledger::{Ledger, queue_id},
@@ -57,12 +57,14 @@ pub fn at_start<'a>(
         let mut facts = Facts { backlog: first.backlog, sagas, ..app.facts() };
         let if_alone = plan(&before, &first.setup, &facts);
         let has_work = if_alone.has(&[Rule::Stranded, Rule::WorkWaits]);
-        if !has_work && !if_alone.has(&[Rule::WorkUnseen, Rule::Unreachable]) {
+        if !has_work && !if_alone.has(&[Rule::WorkUnseen, Rule::Unreachable, Rule::BrokerMissing]) {
             return if_alone;
         }
 
         facts.is_running = others.any_runs().await;
         if facts.is_running {
+            let awaited = awaited_queues(&plan(&before, &first.setup, &facts));
+            facts.released = left_earlier(&awaited, others).await;
             return plan(&before, &first.setup, &facts);
         }
 
@@ -75,6 +77,22 @@ pub fn at_start<'a>(
         let wanted = if second.ordered_failure.is_none() { second.setup } else { first.setup };
         plan(&before, &wanted, &facts)
     })
+}
+
+/// The queues for whose work `plan` waits.
+fn awaited_queues(plan: &Plan) -> Vec<Queue> {
+    let waiting =
+        plan.steps.iter().filter(|step| step.rule.verdict() == Verdict::Wait(Until::WorkIsDone));
+    waiting.filter_map(|step| Some(step.backlog()?.queue.clone())).collect()
+}
+
+/// Those of `queues` that no running runtime has, and that therefore hold no reload back. The records cannot tell, since they are
+/// those of only one runtime.
+async fn left_earlier(queues: &[Queue], others: &dyn OtherRuntimes) -> Vec<Queue> {
+    let answers =
+        join_all(Vec::from_iter(queues.iter().map(|queue| others.do_without(queue)))).await;
+    let answered = queues.iter().zip(answers);
+    answered.filter(|(_, is_left)| *is_left).map(|(queue, _)| queue.clone()).collect()
 }
 
 /// The work that two searches show together. `began` is a time between them.
@@ -318,14 +336,19 @@ pub fn from_outside<'a>(
         let partial = app.is_pod.then(Partial::default);
         let mut facts =
             Facts { backlog, is_running, outages, sagas, moves, partial, ..app.facts() };
-        for step in plan(before, &wanted, &facts).steps {
-            if step.rule.verdict() == Verdict::Wait(Until::WorkIsDone)
-                && !app.allows_leftovers
-                && let Some(Backlog { queue, .. }) = step.backlog()
-                && let Some(id) = queue_id(app.name, queue)
+        let mut awaited = awaited_queues(&plan(before, &wanted, &facts));
+        facts.released = left_earlier(&awaited, others).await;
+        awaited.retain(|queue| !facts.released.contains(queue));
+        for queue in awaited {
+            if let Some(work) = others.look_into(&queue).await {
+                for backlog in facts.backlog.iter_mut().filter(|backlog| backlog.queue == queue) {
+                    backlog.work = work;
+                }
+            } else if !app.allows_leftovers
+                && let Some(id) = queue_id(app.name, &queue)
                 && others.let_go(&queue.name, &id, remembered.released.contains(&id)).await
             {
-                facts.released.push(queue.clone());
+                facts.released.push(queue);
             }
         }
         Ok(plan(before, &wanted, &facts))

@@ -20,7 +20,7 @@ pub enum Rule {
     UnorderedWorkStays,
     /// The component still exists, but the app does not get it. Taking access away must not wait.
     Withdrawn,
-    /// A runtime that had the queue has let go of it.
+    /// The runtimes of the app have let go of the queue, in this change or in an earlier one.
     Released,
     /// The work is up to other apps.
     OfOtherApps,

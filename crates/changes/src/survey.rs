@@ -43,6 +43,16 @@ pub trait OtherRuntimes: Sync {
     /// Whether there is one.
     fn any_runs(&self) -> BoxFuture<'_, bool>;
 
+    /// Whether there is one, and each says that none of its components has `queue`. Its work was then left behind earlier.
+    fn do_without<'a>(&'a self, _queue: &'a Queue) -> BoxFuture<'a, bool> {
+        Box::pin(ready(false))
+    }
+
+    /// What their reloads would find in `queue`. `None` if they do not say, or if the one who asks has to wait for those reloads.
+    fn look_into<'a>(&'a self, _queue: &'a Queue) -> BoxFuture<'a, Option<Work>> {
+        Box::pin(ready(None))
+    }
+
     /// Whether they let go of the queue with this `name` and [id](crate::ledger::queue_id), which may be released already.
     fn let_go<'a>(
         &'a self,

@@ -1,12 +1,15 @@
 //! Asks whether other runtimes of an app run. A runtime that starts has had no heartbeats yet, and the registry also has crashed processes.
 
-use crate::Node;
+use crate::{Node, siblings::Siblings};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_changes::OtherRuntimes;
 use outrigger_coordination::{Registry, RegistryError};
 use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, within};
 use outrigger_membership::peers::PeerProcesses;
-use outrigger_server::registry::forward::{ForwardError, ForwardedRequest};
+use outrigger_server::{
+    queues::{Queue, Work},
+    registry::forward::{ForwardError, ForwardedRequest},
+};
 use outrigger_telemetry::logging::NOTICE;
 use std::{future::ready, io::ErrorKind, time::Duration};
 
@@ -18,6 +21,17 @@ const ASKING_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Others<'a> {
     pub(crate) node: &'a Node,
     pub(crate) app: AppName<'a>,
+}
+
+impl Others<'_> {
+    /// Those that may be running; `None` if the registry does not say in time.
+    async fn siblings(&self) -> Option<Siblings<'_>> {
+        let world = &*self.node.world;
+        let finding = Box::pin(async {
+            Some(Siblings::find(self.node, self.app).await.ok()?.without_ended().await)
+        });
+        within(world, Deadline::after(world, ANSWER_WITHIN), finding).await.ok()?
+    }
 }
 
 impl OtherRuntimes for Others<'_> {
@@ -32,6 +46,17 @@ impl OtherRuntimes for Others<'_> {
                 Ok(Ok(true))
             )
         })
+    }
+
+    fn do_without<'a>(&'a self, queue: &'a Queue) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Some(siblings) = self.siblings().await else { return false };
+            siblings.do_without(queue).await
+        })
+    }
+
+    fn look_into<'a>(&'a self, queue: &'a Queue) -> BoxFuture<'a, Option<Work>> {
+        Box::pin(async move { self.siblings().await?.work_in(queue).await })
     }
 }
 

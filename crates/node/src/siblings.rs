@@ -1,24 +1,28 @@
-//! What a new pod asks the running pods of its app: only they still have the former settings of a component.
+//! What a new process, or a plan, asks the running runtimes of its app: only they still have the former settings of a component.
 //!
 //! They check when they are asked, so a response does not depend on whether they have heard of the change. A connection carries
-//! one [`Question`] as JSON, and then `true` or `false`.
+//! one [`Question`] as JSON, and then the response. A runtime closes it if it cannot respond, or does not know the question.
 
-use crate::{
-    Node,
-    feed::{Feed, component_key},
-};
+use crate::{Node, feed::component_key};
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt, stream::FuturesUnordered};
-use outrigger_changes::{OtherRuntimes, handover::is_drained, ping};
+use futures_util::{SinkExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use outrigger_changes::{
+    OtherRuntimes,
+    handover::{has_queue, is_drained, work_in},
+    ping,
+};
 use outrigger_coordination::{Registry, RegistryError};
-use outrigger_kernel::{AppName, BoxFuture, Deadline, within};
+use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, within};
 use outrigger_kubernetes::feed::{Version, line};
-use outrigger_server::{Host, idempotency::digest};
-use serde::{Deserialize, Serialize};
+use outrigger_server::{
+    idempotency::digest,
+    queues::{Queue, Work},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     future::ready,
     io,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{Weak, atomic::Ordering::Relaxed},
     time::Duration,
 };
 use tokio::{
@@ -31,8 +35,10 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 pub(crate) const PROTOCOL: &str = "outrigger-sibling-1";
 /// It exceeds the time that a pod takes for a ping or a drain.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+/// How long a runtime has to say whether it has a queue. A start waits for that.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// How many pods are asked.
+/// How many runtimes are asked.
 const ASKED_MAX: usize = 32;
 
 #[derive(Serialize, Deserialize)]
@@ -43,6 +49,18 @@ pub(crate) enum Question {
     MayLeave { name: String, id: String },
     /// Would it be held back by work that waits in it?
     HasWork { name: String, id: String },
+    /// Does a component of the app with this storage name have the queue?
+    HasQueue { app: String, queue: Queue },
+    /// What would a reload find in it? The response is a [`Finding`], and to all other questions `true` or `false`.
+    LookInto { app: String, queue: Queue },
+}
+
+/// What is in a queue, from the least serious on.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Finding {
+    Empty,
+    Unreachable,
+    Waiting,
 }
 
 impl Question {
@@ -60,6 +78,7 @@ fn digest_of(version: &Version, salt: u64) -> Vec<u8> {
 /// The other processes of an app. Some may have crashed.
 pub(crate) struct Siblings<'a> {
     node: &'a Node,
+    app: StorageName,
     processes: Vec<String>,
 }
 
@@ -76,11 +95,49 @@ impl<'a> Siblings<'a> {
         processes.sort_by_key(|process| process.incarnation);
         let processes =
             processes.into_iter().take(ASKED_MAX).map(|process| process.instance.id).collect();
-        Ok(Self { node, processes })
+        Ok(Self { node, app: app.into(), processes })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.processes.is_empty()
+    }
+
+    /// Leaves out those that are known to have ended.
+    pub(crate) async fn without_ended(mut self) -> Self {
+        let Some(peers) = self.node.engines.peers() else { return self };
+        let mut remaining = Vec::new();
+        for process in std::mem::take(&mut self.processes) {
+            if !peers.is_gone(&process).await {
+                remaining.push(process);
+            }
+        }
+        Self { processes: remaining, ..self }
+    }
+
+    /// The most that their reloads would find in `queue`; `None` unless all of them respond.
+    pub(crate) async fn work_in(&self, queue: &Queue) -> Option<Work> {
+        let question = Question::LookInto { app: self.app.to_string(), queue: queue.clone() };
+        let findings: Vec<Finding> = self.ask_all(&question, RESPONSE_WITHIN).await?;
+        Some(match findings.into_iter().max()? {
+            Finding::Empty => Work::Empty,
+            Finding::Unreachable => Work::Unreachable,
+            Finding::Waiting => Work::Attended,
+        })
+    }
+
+    /// `None` unless all of them respond within `timeout`.
+    async fn ask_all<T: DeserializeOwned>(
+        &self,
+        question: &Question,
+        timeout: Duration,
+    ) -> Option<Vec<T>> {
+        let world = &*self.node.world;
+        let deadline = Deadline::after(world, timeout);
+        let mut responses = Vec::new();
+        for process in &self.processes {
+            responses.push(within(world, deadline, self.ask_one(process, line(question))));
+        }
+        join_all(responses).await.into_iter().map(|response| response.ok()?.ok()).collect()
     }
 
     /// Whether any of them says yes; `None` if there are some, and none responds.
@@ -89,7 +146,7 @@ impl<'a> Siblings<'a> {
         let deadline = Deadline::after(world, RESPONSE_WITHIN);
         let mut responses = FuturesUnordered::new();
         for process in &self.processes {
-            responses.push(within(world, deadline, self.ask_one(process, line(question))));
+            responses.push(within(world, deadline, self.ask_one::<bool>(process, line(question))));
         }
 
         let mut outcome = self.is_empty().then_some(false);
@@ -107,7 +164,7 @@ impl<'a> Siblings<'a> {
         outcome
     }
 
-    async fn ask_one(&self, process: &str, question: Bytes) -> io::Result<bool> {
+    async fn ask_one<T: DeserializeOwned>(&self, process: &str, question: Bytes) -> io::Result<T> {
         let peers = self.node.engines.peers().ok_or(io::ErrorKind::NotConnected)?;
         let socket = peers.socket_of(process)?;
         let mut frames = framed(outrigger_membership::sockets::connect(&socket, PROTOCOL).await?);
@@ -117,10 +174,19 @@ impl<'a> Siblings<'a> {
     }
 }
 
+/// As a new pod sees them. An empty queue is not enough for it, because they go on filling a queue until they let go of it.
 impl OtherRuntimes for Siblings<'_> {
     /// They count even if they are silent, since a waiting pod asks again and again.
     fn any_runs(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(!self.is_empty()))
+    }
+
+    fn do_without<'a>(&'a self, queue: &'a Queue) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let question = Question::HasQueue { app: self.app.to_string(), queue: queue.clone() };
+            let responses: Option<Vec<bool>> = self.ask_all(&question, LOOKUP_WITHIN).await;
+            responses.is_some_and(|responses| !responses.is_empty() && !responses.contains(&true))
+        })
     }
 
     fn let_go<'a>(&'a self, name: &'a str, id: &'a str, is_released: bool) -> BoxFuture<'a, bool> {
@@ -148,23 +214,27 @@ pub(crate) fn serve(node: Weak<Node>, stream: UnixStream) -> BoxFuture<'static, 
         let Some(Ok(frame)) = frames.next().await else { return };
         let Ok(question) = serde_json::from_slice::<Question>(&frame) else { return };
         let Some(node) = node.upgrade() else { return };
-        let response = match node.feed().zip(node.local_hosts().pop()) {
-            Some((feed, host)) => Box::pin(respond(&node, feed, &host, question)).await,
-            None => false,
-        };
-        // The other pod may have stopped waiting.
-        drop(frames.send(line(&response)).await);
+        let Some(response) = Box::pin(respond(&node, question)).await else { return };
+        // The other process may have stopped waiting.
+        drop(frames.send(response).await);
     })
 }
 
-async fn respond(node: &Node, feed: &Feed, host: &Arc<Host>, question: Question) -> bool {
+async fn respond(node: &Node, question: Question) -> Option<Bytes> {
+    let mut hosts = node.local_hosts();
+    // The other questions are for a pod, which has one app.
+    if let Question::HasQueue { app, .. } | Question::LookInto { app, .. } = &question {
+        hosts.retain(|host| host.storage_name().as_str() == app);
+    }
+    let host = hosts.pop()?;
     let components = host.components.load_full();
-    let app = node.changing(AppName::new(&host.namespace, &host.app_id), Some(host));
+    let app = node.changing(AppName::new(&host.namespace, &host.app_id), Some(&host));
     // A pod with hot reload leaves its queues by itself, and then releases them.
-    let keeps_queues = feed.ignores_changes.load(Relaxed);
-    match question {
+    let keeps_queues = node.feed().is_some_and(|feed| feed.ignores_changes.load(Relaxed));
+
+    let is_so = match question {
         Question::WorksOtherwise { name, salt, digest } => {
-            let own = feed.in_force(&component_key(&name));
+            let own = node.feed().and_then(|feed| feed.in_force(&component_key(&name)));
             own.is_some_and(|own| digest_of(&own, salt) != digest)
                 && components.registered.iter().any(|built| built.name == name)
                 && ping(&*node.world, components.probes.get(&name)).await.is_ok()
@@ -175,5 +245,14 @@ async fn respond(node: &Node, feed: &Feed, host: &Arc<Host>, question: Question)
         Question::HasWork { name, id } => {
             keeps_queues && is_drained(&app, &components, &name, &id).await == Some(false)
         }
-    }
+        Question::HasQueue { queue, .. } => has_queue(&app, &components, &queue).await.ok()?,
+        Question::LookInto { queue, .. } => {
+            return Some(line(&match work_in(&app, &components, &queue).await.ok()? {
+                Work::Empty => Finding::Empty,
+                Work::Unreachable => Finding::Unreachable,
+                _ => Finding::Waiting,
+            }));
+        }
+    };
+    Some(line(&is_so))
 }

@@ -142,11 +142,13 @@ fn part_without_component(changed: &str) -> Case {
     part(Partial { changed: [changed.to_owned()].into(), left_out, ..Partial::default() })
 }
 
+fn released(case: &mut Case) {
+    case.facts.released.push(case.facts.backlog[0].queue.clone());
+}
+
 /// Changes that the row which begins with these words describes.
 fn examples(row: &str) -> Vec<Case> {
     let begins = |words| row.starts_with(words);
-    let strict = |case: &mut Case| case.facts.is_strict = true;
-    let default = || Record { is_default: true, ..record(&[]) };
     if begins("You add or remove") {
         let moved = Record { place: Some(database("two")), ..record(&[]) };
         vec![
@@ -182,6 +184,11 @@ fn examples(row: &str) -> Vec<Case> {
         ]
     } else if begins("It may have work, and its database") {
         vec![Case::removal(OUTBOX, Work::Unreachable)]
+    } else if begins("Its work was left behind earlier") {
+        vec![
+            Case::removal(OUTBOX, DUE).running().with(released),
+            without_broker().running().with(released),
+        ]
     } else if begins("Its outbox has events, and loses its broker") {
         vec![without_broker()]
     } else if begins("Its outbox may have events") {
@@ -219,7 +226,17 @@ fn examples(row: &str) -> Vec<Case> {
             heir(Case::removal(writes("db", Some(1)), DUE), writes("other", Some(2))),
             heir(Case::removal(writes("db", Some(1)), DUE), writes("db", None)),
         ]
-    } else if begins("Its server does not respond") {
+    } else {
+        examples_without_work(row)
+    }
+}
+
+/// The same for the rows that are not about queues.
+fn examples_without_work(row: &str) -> Vec<Case> {
+    let begins = |words| row.starts_with(words);
+    let strict = |case: &mut Case| case.facts.is_strict = true;
+    let default = || Record { is_default: true, ..record(&[]) };
+    if begins("Its server does not respond") {
         let outage = Outage { component: "db".to_owned(), why: String::new() };
         vec![Case::default().with(|case| case.facts.outages.push(outage))]
     } else if begins("You change an entry that defines") {
@@ -270,7 +287,6 @@ fn examples(row: &str) -> Vec<Case> {
 /// Changes that go ahead although they resemble a row that does not, each with the rule that lets it.
 fn exceptions() -> Vec<(Case, Rule)> {
     let allowed = |case: &mut Case| case.facts.allows_leftovers = true;
-    let released = |case: &mut Case| case.facts.released.push(case.facts.backlog[0].queue.clone());
     vec![
         (Case::removal(OUTBOX, DUE).with(allowed), Rule::GivenUp),
         (Case::removal(OUTBOX, DUE).running().with(released), Rule::Released),

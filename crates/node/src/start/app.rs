@@ -1,21 +1,24 @@
 //! Builds the sidecar of one app from its settings and resources.
 
 use crate::{
-    BLOCKS, Node, Notice, Sidecar, changes,
+    BLOCKS, Node, Notice, Sidecar,
     components::{self, Built, backend::Backend, moves},
     listeners::Listeners,
+    other_runtimes::Others,
     pod_resources::{self, Staged},
     resources,
 };
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
 use outrigger_calls::{AppChannel, AppTarget, ChannelSettings, Forwarding};
-use outrigger_changes::{Occasion, ping};
+use outrigger_changes::{Occasion, ping, review};
 use outrigger_command::failure::{Exit, Failure};
-use outrigger_kernel::World;
+use outrigger_kernel::{AppName, World};
 use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{Configuration, Tracing};
-use outrigger_server::{AppConnection, Host, HostParts, Settings, trace::TelemetrySink};
+use outrigger_server::{
+    AppConnection, Components, Host, HostParts, Settings, trace::TelemetrySink,
+};
 use outrigger_settings::{app::AppSettings, ports::WhenTaken};
 use outrigger_telemetry::traces;
 use std::{net::Ipv4Addr, sync::Arc};
@@ -72,7 +75,7 @@ pub(super) async fn start(
 
     // Cannot fail: the host is new.
     drop(host.registry.set(node.registry_view()));
-    Box::pin(changes::admit_start(node, &host, &built.components)).await?;
+    Box::pin(admit_start(node, &host, &built.components)).await?;
     moves::record_external(node, &built.unrecorded, Occasion::Start).await?;
 
     let sidecar = Sidecar::new(node, index, settings, host, listeners.ports.clone(), channel);
@@ -84,6 +87,22 @@ pub(super) async fn start(
     Box::pin(create_tables(sidecar.host())).await;
     sidecar.host().health.set_outbound_ready(true);
     Ok(sidecar)
+}
+
+/// Fails if the app of `host` must not start with `components`.
+async fn admit_start(
+    node: &Node,
+    host: &Arc<Host>,
+    components: &Components,
+) -> Result<(), Failure> {
+    // No verdict would hold such a start back, so it need not wait for a search.
+    if node.settings.allows_leftovers {
+        return Ok(());
+    }
+    let name = AppName::new(&host.namespace, &host.app_id);
+    let app = node.changing(name, Some(host));
+    let plan = review::at_start(&app, components, &Others { node, app: name }).await;
+    plan.admit(name.id(), Occasion::Start).map_err(|step| step.failure(Occasion::Start))
 }
 
 /// Reads and builds the resources that an app starts with.
