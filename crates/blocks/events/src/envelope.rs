@@ -160,7 +160,7 @@ impl Names {
     fn wrap_with<'a>(
         &self,
         origin: &Origin<'a>,
-        id_text: fn(&'a str) -> Text<'a>,
+        id_as_text: fn(&'a str) -> Text<'a>,
         content_type: &str,
         data: &Bytes,
         metadata: &BTreeMap<String, String>,
@@ -170,8 +170,8 @@ impl Names {
         }
 
         let content_type = if content_type.is_empty() { "text/plain" } else { content_type };
-        let mut out = NewEnvelope {
-            id: id_text(origin.id),
+        let mut attributes = NewEnvelope {
+            id: id_as_text(origin.id),
             source: self.source(origin),
             r#type: &self.event_type,
             datacontenttype: if content_type == JSON {
@@ -190,28 +190,34 @@ impl Names {
         };
 
         let mut trace_id = None;
-        let mut others = Vec::new();
+        let mut extensions = Vec::new();
         for (key, value) in metadata.iter().filter(|(_, value)| !value.is_empty()) {
             let key = key.to_ascii_lowercase();
             match &*key {
-                "cloudevent.id" => out.id = Text::Any(value),
-                "cloudevent.source" => out.source = value,
-                "cloudevent.type" => out.r#type = value,
-                "cloudevent.subject" => out.subject = Some(value),
+                "cloudevent.id" => attributes.id = Text::Any(value),
+                "cloudevent.source" => attributes.source = value,
+                "cloudevent.type" => attributes.r#type = value,
+                "cloudevent.subject" => attributes.subject = Some(value),
                 "cloudevent.traceid" => trace_id = Some(Text::Any(value)),
-                "cloudevent.traceparent" => out.traceparent = Some(Text::Any(value)),
-                "cloudevent.tracestate" => out.tracestate = Some(Text::Any(value)),
-                _ => others.extend(extension(&key).map(|name| (name.to_owned(), value))),
+                "cloudevent.traceparent" => attributes.traceparent = Some(Text::Any(value)),
+                "cloudevent.tracestate" => attributes.tracestate = Some(Text::Any(value)),
+                _ => extensions.extend(extension(&key).map(|name| (name.to_owned(), value))),
             }
         }
 
-        out.traceparent = out.traceparent.or(trace_id).or(origin.trace_parent.map(id_text));
-        let json = out.around(&embedded(Form::of(content_type), data)?);
-        if others.is_empty() {
+        // The publisher's metadata goes before the trace of its request, and the newer name before the older.
+        attributes.traceparent =
+            attributes.traceparent.or(trace_id).or(origin.trace_parent.map(id_as_text));
+        let json = attributes.around(&embedded(Form::of(content_type), data)?);
+        if extensions.is_empty() {
             return Ok(json);
         }
+
+        // `NewEnvelope` has only fixed members, so the others are added to its JSON.
         let mut envelope = Envelope::parse(&json)?;
-        others.iter().for_each(|(name, value)| envelope.set_text(name, value));
+        for (name, value) in &extensions {
+            envelope.set_text(name, value);
+        }
         Ok(envelope.to_json())
     }
 
@@ -219,7 +225,7 @@ impl Names {
     /// same at every attempt, as [`crate::Delivery::id`] is.
     #[must_use]
     pub fn wrap_raw(&self, id: &str, topic: &str, broker: &str, data: &[u8]) -> Bytes {
-        let out = NewEnvelope {
+        let attributes = NewEnvelope {
             id: Text::Any(id),
             source: &self.source,
             r#type: &self.event_type,
@@ -228,7 +234,7 @@ impl Names {
             pubsubname: broker,
             ..NewEnvelope::default()
         };
-        out.around(&Data::Base64(STANDARD.encode(data)))
+        attributes.around(&Data::Base64(STANDARD.encode(data)))
     }
 
     /// Adds missing attributes to a CloudEvent.
@@ -245,6 +251,7 @@ impl Names {
         let parent_of_event = envelope.text("traceparent");
         let parent = if is_traced { None } else { origin.trace_parent };
         let state = if is_traced { None } else { origin.trace_state };
+
         let time = rfc3339(origin.time);
         let expiration = origin.expires_at.map(rfc3339);
         for (name, text) in [
@@ -279,6 +286,7 @@ impl Names {
 pub struct Envelope {
     /// Contains all names and values: every delivery parses an envelope, and this way it takes two allocations.
     text: String,
+    /// A removed member loses its place, but stays in `text`.
     places: Vec<Place>,
     /// Has the [`filter_bit`] of each name. Most of the members that a delivery asks for are absent, and this spares the search.
     filter: u64,
@@ -293,6 +301,14 @@ struct Place {
     tag: u32,
     /// Whether the value is known to be a string without escapes.
     is_plain: bool,
+}
+
+/// The value of an extension attribute.
+pub(crate) enum ExtensionValue<'a> {
+    /// A string, without its quotes and escapes.
+    Text(Cow<'a, str>),
+    /// Any other value.
+    Json(&'a str),
 }
 
 /// Why an envelope could not be built or read.
@@ -322,7 +338,10 @@ impl Envelope {
         // Checked once here, and not again for each member.
         let json = str::from_utf8(without_bom(json))
             .map_err(|error| EnvelopeError::NotAnObject(error.to_string()))?;
-        Self::parse_compact(json).map_or_else(|| Self::parse_any(json), Ok)
+        match Self::parse_compact(json) {
+            Some(envelope) => Ok(envelope),
+            None => Self::parse_any(json),
+        }
     }
 
     /// Parses an object as runtimes write it: without space between its members, and without escapes in their names.
@@ -330,6 +349,8 @@ impl Envelope {
         let bytes = json.as_bytes();
         let mut places = Vec::with_capacity(USUAL_MEMBERS);
         let mut filter = 0;
+
+        // `at` is where the separator before the next member has to be.
         let mut separator = b'{';
         let mut at = 0;
         while bytes.get(at) == Some(&separator) {
@@ -337,23 +358,34 @@ impl Envelope {
             if bytes.get(colon) != Some(&b':') {
                 return None;
             }
+
+            // Without its quotes.
             let name = at + 2..colon - 1;
             let plain_end = end_of_plain_string(bytes, colon + 1);
             at = plain_end.or_else(|| end_of_value(json, colon + 1))?;
+
             let tag = tag_of(&bytes[name.clone()]);
             filter |= filter_bit(tag);
             places.push(Place { name, json: colon + 1..at, tag, is_plain: plain_end.is_some() });
             separator = b',';
         }
-        (at > 0 && bytes[at..] == *b"}").then(|| Self { text: json.to_owned(), places, filter })
+
+        let is_closed = at > 0 && bytes[at..] == *b"}";
+        if !is_closed {
+            return None;
+        }
+        Some(Self { text: json.to_owned(), places, filter })
     }
 
     fn parse_any(json: &str) -> Result<Self, EnvelopeError> {
         let text = String::with_capacity(json.len());
         let mut envelope = Self { text, places: Vec::with_capacity(USUAL_MEMBERS), filter: 0 };
         let mut reader = serde_json::Deserializer::from_str(json);
-        let read = reader.deserialize_map(&mut envelope).and_then(|()| reader.end());
-        read.map(|()| envelope).map_err(|error| EnvelopeError::NotAnObject(error.to_string()))
+        let not_an_object =
+            |error: serde_json::Error| EnvelopeError::NotAnObject(error.to_string());
+        reader.deserialize_map(&mut envelope).map_err(not_an_object)?;
+        reader.end().map_err(not_an_object)?;
+        Ok(envelope)
     }
 
     /// Each member's name and JSON text.
@@ -377,12 +409,12 @@ impl Envelope {
     fn push(&mut self, name: &str, json: &RawValue) {
         let start = self.text.len();
         self.text.extend([name, json.get()]);
-        let middle = start + name.len();
+        let name_end = start + name.len();
         let tag = tag_of(name.as_bytes());
         self.filter |= filter_bit(tag);
         self.places.push(Place {
-            name: start..middle,
-            json: middle..self.text.len(),
+            name: start..name_end,
+            json: name_end..self.text.len(),
             tag,
             is_plain: false,
         });
@@ -487,6 +519,7 @@ impl Envelope {
         let Some(data) = self.find("data").filter(|data| self.json_at(data) != "null") else {
             return Ok(Cow::default());
         };
+
         let is_json =
             Form::of(&self.borrowed_text("datacontenttype").unwrap_or_default()) == Form::Json;
         let text = if is_json { None } else { self.text_at(data) };
@@ -502,23 +535,28 @@ impl Envelope {
         self.members().filter(|(name, _)| is_extension(name))
     }
 
-    /// Each extension's name, with its text if it is a string, and else with its JSON.
-    pub(crate) fn extension_texts(
-        &self,
-    ) -> impl Iterator<Item = (&str, Result<Cow<'_, str>, &str>)> {
+    /// The name and the value of each extension.
+    pub(crate) fn extension_values(&self) -> impl Iterator<Item = (&str, ExtensionValue<'_>)> {
         self.places.iter().filter_map(|place| {
             let name = &self.text[place.name.clone()];
-            is_extension(name)
-                .then(|| (name, self.text_at(place).ok_or_else(|| self.json_at(place))))
+            if !is_extension(name) {
+                return None;
+            }
+            let value = match self.text_at(place) {
+                Some(text) => ExtensionValue::Text(text),
+                None => ExtensionValue::Json(self.json_at(place)),
+            };
+            Some((name, value))
         })
     }
 
     /// Whether its `expiration` lies before `now`. An invalid timestamp is ignored.
     #[must_use]
     pub fn is_expired(&self, now: Wall) -> bool {
-        let instant = self.text("expiration").and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        let Some(expiration) = self.text("expiration") else { return false };
+        let Ok(expiration) = expiration.parse::<jiff::Timestamp>() else { return false };
         // A time before 1970 counts as 1970.
-        instant.is_some_and(|at| u64::try_from(at.as_millisecond()).unwrap_or(0) < now.0)
+        u64::try_from(expiration.as_millisecond()).unwrap_or(0) < now.0
     }
 
     pub(crate) fn has_expiration(&self) -> bool {
@@ -551,6 +589,7 @@ impl Envelope {
         if is_text && Form::of(&self.content_type()) == Form::Base64 {
             self.set_text("datacontenttype", "text/plain");
         }
+
         self.remove("data");
         self.remove("data_base64");
         self.push("data", data);
@@ -570,6 +609,7 @@ impl Envelope {
     /// The envelope as JSON.
     #[must_use]
     pub fn to_json(&self) -> Bytes {
+        // Each member adds two quotes, a colon and a comma, and the object two braces.
         let mut out = Vec::with_capacity(self.text.len() + self.places.len() * 4 + 2);
         out.push(b'{');
         for (index, (name, json)) in self.members().enumerate() {
@@ -587,9 +627,9 @@ impl Envelope {
     /// The envelope as a JSON tree, for [`crate::routes`]. Members that are nested too deeply are omitted.
     #[must_use]
     pub fn to_value(&self) -> serde_json::Value {
-        let tree =
+        let parse_member =
             |(name, json): (&str, &str)| Some((name.to_owned(), serde_json::from_str(json).ok()?));
-        serde_json::Value::Object(self.members().filter_map(tree).collect())
+        serde_json::Value::Object(self.members().filter_map(parse_member).collect())
     }
 }
 

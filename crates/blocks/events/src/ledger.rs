@@ -52,6 +52,13 @@ pub(crate) struct Plan {
     pub(crate) makes_room: bool,
 }
 
+/// The part of the log that is read next.
+pub(crate) struct Unread {
+    pub(crate) after: Stamp,
+    /// Where the next run of settled messages begins, if there is one.
+    pub(crate) before: Option<Stamp>,
+}
+
 /// Messages that wait, and how many bytes they take.
 #[derive(Debug, Default)]
 struct Queue {
@@ -107,23 +114,30 @@ pub(crate) struct Ledger {
     pub(crate) settled_count: u64,
     /// Stored runs that the reader has not come to yet.
     restored: VecDeque<Span>,
+    /// Every message up to this one has been read, or lies in a stored run.
     read_to: Stamp,
+    /// Messages are numbered as they are read. Unlike stamps, the numbers have no gaps, so `settled` can tell neighbours.
     next_ordinal: u64,
+    /// Ready messages that come from the log, and were never deferred.
     waiting: Queue,
+    /// The other ready messages: parked ones that were loaded, and deferred ones whose pause is over.
     due: Queue,
+    /// Ready messages of either kind that go before the rest.
     urgent: Queue,
     /// How many urgent messages are being parked ahead of the read position.
     overtaking: usize,
-    /// Whether `due` or `waiting` has the next turn.
-    due_first: bool,
+    /// Whether `due` went before `waiting` in the last turn. The next turn has the other order.
+    was_due_first: bool,
     /// `None` until the first message with a key.
     lanes: Option<Lanes>,
     /// Memory limit for messages that wait for earlier ones of their key.
     held_bytes: usize,
     spill: spill::Spill,
+    /// The parked messages without their values, including those whose copy is not committed yet. Spilled ones are in `lanes` until they are loaded.
     parked: BTreeMap<Stamp, Parked>,
     /// Messages to load, by due time: parked messages, and messages of lanes that are not in memory.
     parked_until: BTreeSet<(Mono, Stamp)>,
+    /// Failed messages that the store did not take, by the time of their retry. They are still unsettled in the log.
     deferred_until: BTreeMap<(Mono, Stamp), Pending>,
     /// The number and bytes of deferred messages that are not settled yet. They count as read ahead, so that failures
     /// cannot fill memory while the store is full.
@@ -133,6 +147,7 @@ pub(crate) struct Ledger {
     verdict_count: u64,
     /// `None` until the first verdict that does more than move the cursor.
     changes: Option<Changes>,
+    /// Whether the next commit has to write the cursor, even if none of its changes settles a message.
     cursor_dirty: bool,
     /// Whether the running commit has the cursor, which must be written again if the commit is refused.
     cursor_underway: bool,
@@ -159,7 +174,7 @@ impl Ledger {
             due: Queue::default(),
             urgent: Queue::default(),
             overtaking: 0,
-            due_first: false,
+            was_due_first: false,
             lanes: None,
             held_bytes,
             spill: spill::Spill::default(),
@@ -181,39 +196,48 @@ impl Ledger {
 
     // Reading.
 
-    /// The range to read next: after the first stamp, and before the second if there is one.
-    pub(crate) fn unread(&self) -> (Stamp, Option<Stamp>) {
-        (self.read_to, self.restored.front().map(|span| span.first))
+    pub(crate) fn unread(&self) -> Unread {
+        Unread { after: self.read_to, before: self.restored.front().map(|span| span.first) }
     }
 
-    /// Adds messages read from the range of [`Ledger::unread`]; `more` says that the range has more. Returns whether
+    /// Adds messages read from the range of [`Ledger::unread`]; `has_more` says that the range has more. Returns whether
     /// another read should follow at once.
-    pub(crate) fn read(&mut self, messages: Vec<(Stamp, Bytes)>, more: bool, now: Mono) -> bool {
+    pub(crate) fn read(
+        &mut self,
+        messages: Vec<(Stamp, Bytes)>,
+        has_more: bool,
+        now: Mono,
+    ) -> bool {
         self.spill.is_worth_a_look = true;
         for (stamp, value) in messages {
-            let ordinal = Some(self.next_ordinal);
+            let ordinal = self.next_ordinal;
             self.next_ordinal += 1;
             self.read_to = stamp;
 
             let key = key_of(&value).map(|key| self.lanes().key(key));
-            if key.as_ref().is_some_and(|key| {
-                self.parked.contains_key(&stamp) || self.lanes().is_spilled(key, stamp)
-            }) {
+            if let Some(key) = &key
+                && (self.parked.contains_key(&stamp) || self.lanes().is_spilled(key, stamp))
+            {
                 // The group was replayed. The parked copy has the message's place in its lane.
-                self.settled.settle(self.next_ordinal - 1, Span::of(stamp));
+                self.settled.settle(ordinal, Span::of(stamp));
                 self.settled_count += 1;
                 self.cursor_dirty = true;
                 continue;
             }
 
-            let failed = 0;
-            let deferred = None;
-            let since = now;
-            let urgent = is_urgent(&value);
-            self.enter(Pending { stamp, ordinal, failed, deferred, since, key, urgent, value });
+            self.enter(Pending {
+                stamp,
+                ordinal: Some(ordinal),
+                failed: 0,
+                deferred: None,
+                since: now,
+                key,
+                urgent: is_urgent(&value),
+                value,
+            });
         }
 
-        if more {
+        if has_more {
             return true;
         }
         // The gap before a stored run is read; the run itself counts as one message that is settled already.
@@ -231,7 +255,7 @@ impl Ledger {
             None => Turn::Of(message),
         };
         match turn {
-            Turn::Of(message) => self.queue(&message).push_back(message),
+            Turn::Of(message) => self.queue_for(&message).push_back(message),
             turn => self.follow(turn),
         }
     }
@@ -240,15 +264,16 @@ impl Ledger {
     fn follow(&mut self, turn: Turn) {
         match turn {
             Turn::Wait => {}
-            Turn::Of(message) => self.queue(&message).push_front(message),
+            Turn::Of(message) => self.queue_for(&message).push_front(message),
             Turn::Spilled(key) => self.load_spilled(&key),
             Turn::Read(held) => {
+                // They wait only to be read again, so they are due at once.
                 self.parked_until.extend(held.into_iter().map(|(stamp, _)| (Mono(0), stamp)));
             }
         }
     }
 
-    fn queue(&mut self, message: &Pending) -> &mut Queue {
+    fn queue_for(&mut self, message: &Pending) -> &mut Queue {
         if message.urgent {
             return &mut self.urgent;
         }
@@ -307,15 +332,16 @@ impl Ledger {
     // Delivering and requeueing.
 
     /// Takes the next message to deliver: an urgent one, else alternately a new one and a retry, so that neither kind
-    /// starves. `with` is the previous message of the same batch; later messages of its key may join that batch.
-    pub(crate) fn take(&mut self, with: Option<&Pending>) -> Option<Pending> {
-        let key = with.and_then(|message| message.key.as_ref());
-        if let Some(message) = key.and_then(|key| self.lanes().follow(key)) {
-            return Some(message);
+    /// starves. `previous` is the last message of the same batch; later messages of its key may join that batch.
+    pub(crate) fn take(&mut self, previous: Option<&Pending>) -> Option<Pending> {
+        if let Some(Pending { key: Some(key), .. }) = previous
+            && let Some(follower) = self.lanes().follow(key)
+        {
+            return Some(follower);
         }
-        self.due_first = !self.due_first;
 
-        let (first, second) = if self.due_first {
+        self.was_due_first = !self.was_due_first;
+        let (first, second) = if self.was_due_first {
             (&mut self.due, &mut self.waiting)
         } else {
             (&mut self.waiting, &mut self.due)
@@ -330,13 +356,18 @@ impl Ledger {
 
     /// The message that a delivery would begin with.
     pub(crate) fn peek(&self) -> Option<&Pending> {
-        let (first, second) =
-            if self.due_first { (&self.waiting, &self.due) } else { (&self.due, &self.waiting) };
+        // The reverse of the order in `take`, which changes the turn first.
+        let (first, second) = if self.was_due_first {
+            (&self.waiting, &self.due)
+        } else {
+            (&self.due, &self.waiting)
+        };
         [&self.urgent, first, second].into_iter().find_map(|queue| queue.messages.front())
     }
 
     /// Requeues messages that got no verdict, at the front.
     pub(crate) fn put_back(&mut self, messages: Vec<Pending>) {
+        // Each goes before the last, so this keeps their order.
         for message in messages.into_iter().rev() {
             let turn = match message.key.clone() {
                 Some(key) => self.lanes().put_back(&key, message),
@@ -354,6 +385,7 @@ impl Ledger {
         self.verdict_count += 1;
         self.settle_in_log(ordinal, message);
         self.cursor_dirty = true;
+
         if let Some(key) = &message.key {
             let turn = self.lanes().done(key);
             self.follow(turn);
@@ -383,9 +415,14 @@ impl Ledger {
         self.verdict_count
     }
 
-    /// Whether there is anything to commit; changes that need space count only with `room`.
-    pub(crate) fn is_dirty(&self, room: bool) -> bool {
-        self.cursor_dirty || self.changes.as_ref().is_some_and(|changes| changes.any(room))
+    /// Whether there is anything to commit.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.has_commit(true)
+    }
+
+    /// Whether [`Ledger::plan`] would have anything to write. Changes that need space count only if the store `has_room`.
+    pub(crate) fn has_commit(&self, has_room: bool) -> bool {
+        self.cursor_dirty || self.changes.as_ref().is_some_and(|changes| changes.any(has_room))
     }
 
     /// Has the cursor committed although it is unchanged.
@@ -412,33 +449,39 @@ impl Ledger {
 
     /// Plans the next commit, of up to `limit` changes. [`Ledger::saved`] or [`Ledger::refused`] must follow before the
     /// next plan.
-    pub(crate) fn plan(&mut self, room: bool, limit: usize) -> Plan {
+    pub(crate) fn plan(&mut self, has_room: bool, limit: usize) -> Plan {
         let mut plan = Plan { covers: self.verdict_count, makes_room: true, ..Plan::default() };
+
         // On copies: the messages of the changes are settled only if the commit succeeds.
         let mut settled = self.settled.clone();
-        let mut count = self.settled_count;
-        let mut unread: Vec<Span> = self.restored.iter().copied().collect();
+        let mut settled_count = self.settled_count;
+        let mut runs_ahead: Vec<Span> = self.restored.iter().copied().collect();
         if let Some(changes) = &mut self.changes {
-            changes.take(room, limit, &mut plan);
+            changes.take(has_room, limit, &mut plan);
             for (ordinal, stamp) in changes.underway() {
                 settled.settle(ordinal, Span::of(stamp));
-                count += 1;
+                settled_count += 1;
             }
             for stamp in changes.underway_unread() {
-                unread.push(Span::of(stamp));
-                count += 1;
+                runs_ahead.push(Span::of(stamp));
+                settled_count += 1;
             }
         }
 
         plan.floor = settled.floor();
         self.cursor_underway = std::mem::take(&mut self.cursor_dirty);
-        if self.cursor_underway || count > self.settled_count {
+        if self.cursor_underway || settled_count > self.settled_count {
             let floor = settled.floor();
-            unread.sort_by_key(|span| span.first);
-            let spans = settled.spans().chain(unread);
+            // Urgent messages were added at the end, wherever they lie among the stored runs.
+            runs_ahead.sort_by_key(|span| span.first);
+            let spans = settled.spans().chain(runs_ahead);
             let runs = pack(floor, spans);
-            let cursor =
-                Cursor { floor: floor.into(), runs, settled: count, ..self.spill_summary() };
+            let cursor = Cursor {
+                floor: floor.into(),
+                runs,
+                settled: settled_count,
+                ..self.spill_summary()
+            };
             let key = self.keys.cursor.clone();
             let value = cursor.encode_record();
             plan.writes.push(Write::Put { key, value, expires_at: None });

@@ -60,7 +60,7 @@ pub(crate) async fn topics(
                 self::group(dispatchers, &*snapshot, broker, &topic, group, published).await?;
             groups.push(GroupStats { paused: value.paused, ..stats });
         }
-        let stored = published.saturating_sub(trim.start().1);
+        let stored = published.saturating_sub(trim.start().deleted);
         topics.push(TopicStats { topic, published, stored, groups });
     }
     Ok(topics)

@@ -19,8 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How many groups, and how many topics, are read.
 const NAMES_MAX: Limit = Limit { rows: 10_000, bytes: 4 << 20 };
-/// How many failed or redriven events of one group are read, and how many of those that keep failing are kept.
+/// How many failed or redriven events of one group are read.
 const FAILED_MAX: Limit = Limit { rows: 50_000, bytes: 16 << 20 };
+/// How many of those that keep failing are listed.
 const FAILING_MAX: usize = 1_000;
 /// How many delayed events that are due are read.
 const DELAYED_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
@@ -50,8 +51,13 @@ pub(crate) struct Lag {
     pub(crate) waiting_since: Option<Wall>,
     /// The same for all events.
     pub(crate) oldest: Option<Wall>,
-    /// The events that keep failing, with their ids.
-    pub(crate) failing: Vec<(String, Attempts)>,
+    pub(crate) failing: Vec<FailingEvent>,
+}
+
+/// An event that has failed at least [`FAILURES_MIN`] times.
+pub(crate) struct FailingEvent {
+    pub(crate) id: String,
+    pub(crate) attempts: Attempts,
 }
 
 /// The dead letters of one group in one topic.
@@ -63,8 +69,15 @@ pub(crate) struct DeadLetters {
     pub(crate) count: u64,
     /// Whether the whole topic was read.
     pub(crate) is_complete: bool,
+    /// When the oldest of those that were read became a dead letter.
     pub(crate) since: Wall,
     pub(crate) newest: Notes,
+}
+
+impl DeadLetters {
+    fn has_same_group(&self, other: &Self) -> bool {
+        self.namespace == other.namespace && self.newest.group == other.newest.group
+    }
 }
 
 /// Whether the embedded broker called `broker` has topics, groups or delayed events.
@@ -109,11 +122,12 @@ pub async fn find_unread_topic(
 ) -> Result<Option<String>, StoreFault> {
     let groups = groups(snapshot, Some(broker)).await?;
     let readers = groups.iter().filter(|registered| !registered.group.starts_with(TAIL_GROUP));
-    let read = BTreeSet::from_iter(readers.map(|group| &group.topic));
+    let topics_with_readers = BTreeSet::from_iter(readers.map(|group| &group.topic));
+
     let mut topics =
         Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, Some(broker))).limit(NAMES_MAX);
     while let Some(Row { key: (_, topic), .. }) = topics.next().await? {
-        if !read.contains(&topic) && has_events(snapshot, broker, &topic).await? {
+        if !topics_with_readers.contains(&topic) && has_events(snapshot, broker, &topic).await? {
             return Ok(Some(topic));
         }
     }
@@ -125,8 +139,9 @@ async fn has_events(
     broker: &str,
     topic: &str,
 ) -> Result<bool, StoreFault> {
-    let trim = read(snapshot, &TRIMS, &(broker.to_owned(), topic.to_owned(), PARTITION)).await?;
-    let range = TopicKeys::new(broker, topic).between(trim.start().0, None);
+    let trim = read_or_default(snapshot, &TRIMS, &(broker.to_owned(), topic.to_owned(), PARTITION))
+        .await?;
+    let range = TopicKeys::new(broker, topic).between(trim.start().after, None);
     let mut rows = Scan::new(snapshot, &STORED_MESSAGES, range).backward().limit(LETTERS_MAX);
     while let Some(row) = rows.next().await? {
         // A dead letter that was redriven or discarded leaves an empty row.
@@ -134,6 +149,8 @@ async fn has_events(
             return Ok(true);
         }
     }
+
+    // The rows beyond the limit may be events.
     Ok(rows.has_more())
 }
 
@@ -153,6 +170,7 @@ pub(crate) fn groups<'a>(
             .await?;
         let mut claims: BTreeMap<_, _> =
             claims.into_iter().map(|row| (row.key, row.value)).collect();
+
         let registered = |row: Row<(String, String, String), Group>| {
             let (broker, topic, group) = row.key;
             let claim = claims.remove(&(broker.clone(), topic.clone(), PARTITION, group.clone()));
@@ -176,16 +194,16 @@ impl RegisteredGroup {
     ) -> Result<Option<Wall>, StoreFault> {
         let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
         let keys = TopicKeys::new(&self.broker, &self.topic);
-        let unsettled = keys.between(read(snapshot, &CURSORS, &name).await?.floor.into(), None);
+        let unsettled =
+            keys.between(read_or_default(snapshot, &CURSORS, &name).await?.floor.into(), None);
         let parked =
             KeyRange::prefix(GroupKeys::new(&self.broker, &self.topic, &self.group).parked);
+
+        // A parked event is settled in the log, so it may be older than all that the cursor has not passed.
         let first_parked = end_of(snapshot, &parked, Direction::Forward).await?;
         let first_unsettled = end_of(snapshot, &unsettled, Direction::Forward).await?;
-        Ok(first_parked
-            .iter()
-            .chain(&first_unsettled)
-            .map(|message| Wall(message.published_at_ms))
-            .min())
+        let published_at = |message: Message| Wall(message.published_at_ms);
+        Ok(earlier(first_parked.map(published_at), first_unsettled.map(published_at)))
     }
 
     pub(crate) fn lag<'a>(
@@ -196,25 +214,22 @@ impl RegisteredGroup {
         Box::pin(async move {
             let partition = (self.broker.clone(), self.topic.clone(), PARTITION);
             let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
-            let published = read(snapshot, &TALLIES, &partition).await?.0;
-            let cursor = read(snapshot, &CURSORS, &name).await?;
+            let published = read_or_default(snapshot, &TALLIES, &partition).await?.0;
+            let cursor = read_or_default(snapshot, &CURSORS, &name).await?;
             let unsettled = published.saturating_sub(cursor.settled);
             let mut lag = Lag { events: unsettled, due: unsettled, ..Lag::default() };
             if unsettled > 0 {
-                let after = Stamp::from(cursor.floor)
-                    .max(read(snapshot, &TRIMS, &partition).await?.start().0);
-                let Group { reached, unreached_since_ms, .. } = self.record;
-                let unreached =
-                    reached.map(|stamp| (after.max(stamp.into()), Wall(unreached_since_ms)));
-                for (after, since) in
-                    [(after, self.record.reads_since())].into_iter().chain(unreached)
-                {
-                    let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
-                    let first = end_of(snapshot, &range, Direction::Forward).await?;
-                    let published_ms =
-                        first.map(|first| first.published_at_ms).filter(|ms| *ms > 0);
-                    let due = published_ms.map(|ms| Wall(ms).max(since));
-                    lag.waiting_since = lag.waiting_since.into_iter().chain(due).min();
+                let start = read_or_default(snapshot, &TRIMS, &partition).await?.start();
+                let after = Stamp::from(cursor.floor).max(start.after);
+                let reads_since = self.record.reads_since();
+                lag.waiting_since = self.first_due_at(snapshot, after, reads_since).await?;
+
+                // A replay restarts the wait only for the events that the group had reached.
+                if let Some(reached) = self.record.reached {
+                    let after = after.max(reached.into());
+                    let reads_since = Wall(self.record.unreached_since_ms);
+                    let due_at = self.first_due_at(snapshot, after, reads_since).await?;
+                    lag.waiting_since = earlier(lag.waiting_since, due_at);
                 }
             }
 
@@ -225,7 +240,7 @@ impl RegisteredGroup {
                 if value.topic == self.topic {
                     lag.events += 1;
                     lag.due += 1;
-                    lag.waiting_since = lag.waiting_since.into_iter().chain([Wall(due_ms)]).min();
+                    lag.waiting_since = earlier(lag.waiting_since, Some(Wall(due_ms)));
                 }
             }
 
@@ -236,6 +251,24 @@ impl RegisteredGroup {
             }
             Ok(lag)
         })
+    }
+
+    /// When the first event after `after` became due for a group that has asked for it since `reads_since`.
+    async fn first_due_at(
+        &self,
+        snapshot: &dyn Snapshot,
+        after: Stamp,
+        reads_since: Wall,
+    ) -> Result<Option<Wall>, StoreFault> {
+        let range = TopicKeys::new(&self.broker, &self.topic).between(after, None);
+        let Some(first) = end_of(snapshot, &range, Direction::Forward).await? else {
+            return Ok(None);
+        };
+        // An empty or damaged row has no time.
+        if first.published_at_ms == 0 {
+            return Ok(None);
+        }
+        Ok(Some(Wall(first.published_at_ms).max(reads_since)))
     }
 }
 
@@ -263,10 +296,11 @@ impl Lag {
 
         // One of the unread ones may be due, and an autoscaler must not stop the last instance then.
         self.due += unread_spilled.max(1);
+
+        // The cursor names failing events for this case: they are reported although the scan has not reached them.
         let prefix = ATTEMPTS.start_with(name);
-        for stamp in
-            cursor.failing.iter().copied().map(Stamp::from).filter(|stamp| *stamp > read_to)
-        {
+        let failing = cursor.failing.iter().copied().map(Stamp::from);
+        for stamp in failing.filter(|stamp| *stamp > read_to) {
             if let Some(value) = snapshot.get(&stamped(&prefix, stamp)).await? {
                 self.add_attempts(stamp, ATTEMPTS.decode(value.bytes)?, now);
             }
@@ -278,18 +312,26 @@ impl Lag {
         let is_due = attempts.not_before_ms <= now.0;
         self.events += 1;
         self.due += u64::from(is_due);
+
         // A redriven or spilled event has not failed yet. The former may have been put off on purpose.
         let waiting_since =
             (is_due && attempts.failed == 0).then_some(Wall(attempts.not_before_ms));
         let failed_since = (attempts.failed > 0).then_some(Wall(attempts.first_failed_ms));
-        self.waiting_since = self.waiting_since.into_iter().chain(waiting_since).min();
-        self.oldest = self.oldest.into_iter().chain(waiting_since).chain(failed_since).min();
+        self.waiting_since = earlier(self.waiting_since, waiting_since);
+        self.oldest = earlier(self.oldest, earlier(waiting_since, failed_since));
+
         if attempts.failed >= FAILURES_MIN && self.failing.len() < FAILING_MAX {
-            self.failing.push((id(stamp), attempts));
+            self.failing.push(FailingEvent { id: id(stamp), attempts });
         }
     }
 }
 
+/// The earlier of the times that are known.
+fn earlier(left: Option<Wall>, right: Option<Wall>) -> Option<Wall> {
+    left.into_iter().chain(right).min()
+}
+
+/// The delayed events of `broker` whose time has passed.
 fn due_range(broker: &str, now: Wall) -> KeyRange {
     let at = |time_ms: u64| LATER.start_with(&(broker.to_owned(), time_ms));
     KeyRange::new(at(0), at(now.0))
@@ -300,8 +342,9 @@ pub(crate) async fn unsent(
     snapshot: &dyn Snapshot,
     now: Wall,
 ) -> Result<BTreeMap<String, Lag>, StoreFault> {
-    let mut names = stored_apps(snapshot, &LATER, |key| key.0).await?;
-    names.extend(stored_apps(snapshot, &OUTGOING, |key| key.0).await?);
+    let mut names = stored_apps(snapshot, &LATER, |(broker, ..)| broker).await?;
+    names.extend(stored_apps(snapshot, &OUTGOING, |(broker, ..)| broker).await?);
+
     let mut lags = BTreeMap::new();
     for name in names.into_iter().filter(|name| name.contains('/')) {
         let due =
@@ -310,15 +353,12 @@ pub(crate) async fn unsent(
             .limit(DELAYED_MAX)
             .rows()
             .await?;
-        let times = due
-            .iter()
-            .map(|row| row.key.1)
-            .chain(queued.iter().map(|row| row.value.published_at_ms));
+
+        let due_times = due.iter().map(|Row { key: (_, due_ms, _), .. }| *due_ms);
+        let queued_times = queued.iter().map(|row| row.value.published_at_ms);
+        let oldest = due_times.chain(queued_times).min().map(Wall);
         let count = (due.len() + queued.len()) as u64;
-        lags.insert(
-            name,
-            Lag { events: count, due: count, oldest: times.min().map(Wall), ..Lag::default() },
-        );
+        lags.insert(name, Lag { events: count, due: count, oldest, ..Lag::default() });
     }
     Ok(lags)
 }
@@ -331,35 +371,45 @@ pub(crate) async fn dead_letters(
     let mut all_letters = Vec::new();
     let mut topics = Scan::new(snapshot, &TOPICS, of_broker(&TOPICS, broker)).limit(NAMES_MAX);
     while let Some(Row { key: (broker, topic), .. }) = topics.next().await? {
-        let trim = read(snapshot, &TRIMS, &(broker.clone(), topic.clone(), PARTITION)).await?;
-        let range = TopicKeys::new(&broker, &topic).between(trim.start().0, None);
-        // Only a topic that begins or ends with a dead letter, or with the empty row that one has left, is searched.
-        let is_sign = |message: Message| {
-            message == Message::default()
-                || message.metadata.contains_key(crate::dead_letter::CAUSE)
-        };
-        let Some(last) = end_of(snapshot, &range, Direction::Backward).await? else { continue };
-        if is_sign(last) || end_of(snapshot, &range, Direction::Forward).await?.is_some_and(is_sign)
-        {
-            let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
-            let mut from_end = scan().backward();
-            let mut letters = count(&mut from_end, &broker, &topic).await?;
-            if from_end.has_more() {
-                let mut oldest = count(&mut scan(), &broker, &topic).await?;
-                let group = |letters: &DeadLetters| {
-                    (letters.namespace.clone(), letters.newest.group.clone())
-                };
-                oldest.retain(|old| letters.iter().all(|new| group(new) != group(old)));
-                letters.extend(oldest);
-            }
-            all_letters.extend(letters);
+        let trim =
+            read_or_default(snapshot, &TRIMS, &(broker.clone(), topic.clone(), PARTITION)).await?;
+        let range = TopicKeys::new(&broker, &topic).between(trim.start().after, None);
+        if !has_dead_letter_at_an_end(snapshot, &range).await? {
+            continue;
         }
+
+        let scan = || Scan::new(snapshot, &STORED_MESSAGES, range.clone()).limit(LETTERS_MAX);
+        let mut from_end = scan().backward();
+        let mut letters = count_by_group(&mut from_end, &broker, &topic).await?;
+        if from_end.has_more() {
+            // The many letters of one group must not hide the old ones of another. The two scans may overlap, so no
+            // group is counted in both.
+            let mut oldest = count_by_group(&mut scan(), &broker, &topic).await?;
+            oldest.retain(|old| !letters.iter().any(|new| new.has_same_group(old)));
+            letters.extend(oldest);
+        }
+        all_letters.extend(letters);
     }
     Ok(all_letters)
 }
 
-/// The dead letters that `scan` finds, by group.
-async fn count(
+/// Whether `range` begins or ends with a dead letter, or with the empty row that one has left. Other topics are not searched.
+async fn has_dead_letter_at_an_end(
+    snapshot: &dyn Snapshot,
+    range: &KeyRange,
+) -> Result<bool, StoreFault> {
+    let is_or_was_letter = |message: Message| {
+        message == Message::default() || message.metadata.contains_key(crate::dead_letter::CAUSE)
+    };
+    let Some(last) = end_of(snapshot, range, Direction::Backward).await? else { return Ok(false) };
+    if is_or_was_letter(last) {
+        return Ok(true);
+    }
+    Ok(end_of(snapshot, range, Direction::Forward).await?.is_some_and(is_or_was_letter))
+}
+
+/// The dead letters that `scan` finds.
+async fn count_by_group(
     scan: &mut Scan<'_, (String, String, u32, Stamp), crate::tables::Stored>,
     broker: &str,
     topic: &str,
@@ -369,27 +419,24 @@ async fn count(
         let Ok(mut message) = Message::decode_record(row.value.0) else { continue };
         let Some(notes) = Notes::take(&mut message.metadata) else { continue };
         let namespace = message.metadata.remove(NAMESPACE);
-        let letters =
-            by_group.entry((namespace.clone(), notes.group.clone())).or_insert_with(|| {
-                let broker = broker.to_owned();
-                let topic = topic.to_owned();
-                let newest = Notes::default();
-                DeadLetters {
-                    broker,
-                    topic,
-                    namespace,
-                    count: 0,
-                    is_complete: true,
-                    since: notes.at,
-                    newest,
-                }
-            });
+
+        let group = (namespace.clone(), notes.group.clone());
+        let letters = by_group.entry(group).or_insert_with(|| DeadLetters {
+            broker: broker.to_owned(),
+            topic: topic.to_owned(),
+            namespace,
+            count: 0,
+            is_complete: true,
+            since: notes.at,
+            newest: Notes::default(),
+        });
         letters.count += 1;
         letters.since = letters.since.min(notes.at);
         if notes.at >= letters.newest.at {
             letters.newest = notes;
         }
     }
+
     let is_complete = !scan.has_more();
     Ok(by_group.into_values().map(|letters| DeadLetters { is_complete, ..letters }).collect())
 }
@@ -405,14 +452,19 @@ async fn end_of(
 }
 
 fn of_broker<K: KeyTuple, V: Record>(table: &Table<K, V>, broker: Option<&str>) -> KeyRange {
-    broker.map_or_else(|| table.range(&()), |broker| table.range(&(broker.to_owned(),)))
+    match broker {
+        Some(broker) => table.range(&(broker.to_owned(),)),
+        None => table.range(&()),
+    }
 }
 
-async fn read<K: KeyTuple, V: Record + Default>(
+async fn read_or_default<K: KeyTuple, V: Record + Default>(
     snapshot: &dyn Snapshot,
     table: &Table<K, V>,
     key: &K,
 ) -> Result<V, StoreFault> {
-    let value = snapshot.get(&table.key(key)).await?;
-    Ok(value.map(|value| table.decode(value.bytes)).transpose()?.unwrap_or_default())
+    match snapshot.get(&table.key(key)).await? {
+        Some(value) => Ok(table.decode(value.bytes)?),
+        None => Ok(V::default()),
+    }
 }

@@ -35,7 +35,7 @@ use tokio::sync::watch;
 /// Most messages deleted in one commit.
 const DELETE_BATCH: usize = 1_000;
 /// All topics are swept every tenth of the retention time, within these bounds.
-const ROUND: Duration = Duration::from_secs(60 * 60);
+const ROUND_MAX: Duration = Duration::from_secs(60 * 60);
 const ROUND_MIN: Duration = Duration::from_secs(1);
 /// There may be very many topics: they are swept in batches of this size, each followed by a pause of `PAUSE_FACTOR`
 /// times its duration.
@@ -92,55 +92,72 @@ impl Sweeper {
             return;
         }
         let settings = &self.settings;
-        let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND);
+        let round = (settings.retention / 10).clamp(ROUND_MIN, ROUND_MAX);
         // The first round comes soon after the start, to finish deletions that a crash interrupted.
         let mut next_round = world.sleep(settings.sweep_pause);
 
         // Requests from before this line signal nothing; the first round takes them.
         let mut requested = self.requested.subscribe();
-        let mut left = None;
-        let mut rest = world.sleep(Duration::ZERO);
+        // The topics that the current round has not come to, and the pause before its next batch.
+        let mut unswept = None;
+        let mut batch_pause = world.sleep(Duration::ZERO);
         loop {
-            let mut is_round = false;
+            let mut begins_round = false;
             tokio::select! {
                 biased;
                 () = &mut next_round => {
                     next_round = world.sleep(round);
-                    is_round = true;
-                    left = Some(TOPICS.range(&(self.broker.to_string(),)));
+                    begins_round = true;
+                    unswept = Some(TOPICS.range(&(self.broker.to_string(),)));
                 }
+                // The pause gathers the requests of many commits into one sweep.
                 Ok(()) = requested.changed() => world.sleep(settings.sweep_pause).await,
-                () = &mut rest, if left.is_some() => {}
+                () = &mut batch_pause, if unswept.is_some() => {}
             }
-            let mut topics = BTreeSet::new();
-            requested.mark_unchanged();
 
-            let exchange = || self.retentions.exchange(&self.space, &self.broker, is_round);
+            // Before the exchange, so that a retention that changes during it wakes the loop again.
+            requested.mark_unchanged();
+            // Stored retentions expire, so each round renews them.
+            let exchange = || self.retentions.exchange(&self.space, &self.broker, begins_round);
             let retentions = until_done(&*world, "retention", exchange).await;
-            self.requested.send_if_modified(|requested| {
-                topics = std::mem::take(requested);
-                false
-            });
-            for topic in topics {
+
+            for topic in self.take_requested() {
                 self.sweep(&topic, &retentions).await;
             }
 
-            if let Some(range) = left.take() {
+            if let Some(range) = unswept.take() {
                 let begun = world.mono();
-                left = self.next_topics(range, &retentions).await;
-                rest = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
+                unswept = self.sweep_first_topics(range, &retentions).await;
+                batch_pause = world.sleep(world.mono().since(begun) * PAUSE_FACTOR);
             }
         }
     }
 
+    fn take_requested(&self) -> BTreeSet<Arc<str>> {
+        let mut topics = BTreeSet::new();
+        self.requested.send_if_modified(|requested| {
+            topics = std::mem::take(requested);
+            // Not reported as a change, or the sweeper would wake itself.
+            false
+        });
+        topics
+    }
+
     /// Sweeps the first topics of `range`, and returns the rest of the range.
-    async fn next_topics(&self, range: KeyRange, retentions: &[Retention]) -> Option<KeyRange> {
+    async fn sweep_first_topics(
+        &self,
+        range: KeyRange,
+        retentions: &[Retention],
+    ) -> Option<KeyRange> {
         let page = async {
             let snapshot = self.space.snapshot(Level::Local).await?;
             let page = snapshot.scan(&range, TOPICS_AT_ONCE, Direction::Forward).await?;
-            let name = |entry: &Entry| Ok(TOPICS.decode_key(&entry.key)?.1);
-            let topics =
-                page.entries.iter().map(name).collect::<Result<Vec<String>, StoreError>>()?;
+            let mut topics = Vec::new();
+            for entry in &page.entries {
+                let (_broker, topic) = TOPICS.decode_key(&entry.key)?;
+                topics.push(topic);
+            }
+
             let rest = match page.entries.last() {
                 Some(last) if page.more => Some(range.after(&last.key)),
                 _ => None,
@@ -148,7 +165,7 @@ impl Sweeper {
             Ok::<_, StoreError>((topics, rest))
         };
 
-        let (topics, left) = match page.await {
+        let (topics, rest) = match page.await {
             Ok(page) => page,
             Err(error) => {
                 tracing::warn!(broker = %self.broker, %error, "topics could not be listed");
@@ -158,7 +175,7 @@ impl Sweeper {
         for topic in topics {
             self.sweep(&topic, retentions).await;
         }
-        left
+        rest
     }
 
     /// Deletes the messages at the front of `topic` that are no longer needed.
@@ -176,37 +193,46 @@ impl Sweeper {
         let space = &self.space;
         let keys = TopicKeys::new(&self.broker, topic);
         let names = (self.broker.to_string(), topic.to_owned());
-        let now = space.world().wall().0;
-        let before = |kept_ms| Wall(now.saturating_sub(kept_ms));
-        let limits = |retention: &Retention| Limits {
-            cutoff: before(retention.time_ms),
-            messages: retention.messages.unwrap_or(u64::MAX),
-            bytes: retention.bytes,
-        };
-        let dead_letters =
-            retentions.iter().filter_map(|retention| retention.dead_letters.as_ref());
-        let kept = TopicRetention {
-            dead_letters: dead_letters
-                .map(|limit| (limit.group.clone(), before(limit.time_ms)))
-                .collect(),
-            has_copies: self.settings.copies_of.is_some(),
-            awaits_subscribers: self.settings.keeps_without_subscribers,
-            without_groups: before(whole_millis(self.settings.retention)),
-            handled: retentions
-                .iter()
-                .filter(|retention| retention.time_ms > 0)
-                .map(limits)
-                .collect(),
-            newest: retentions.iter().any(|retention| retention.compacts(topic)),
-        };
+        let kept = self.retention_of(topic, retentions);
 
         loop {
             let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
             let delete_batch = |tx| delete_batch(space, tx, &keys, &names, &kept);
-            let (more, _) = space.transact(deadline, delete_batch).await?;
-            if !more {
+            let (has_more, _) = space.transact(deadline, delete_batch).await?;
+            if !has_more {
                 return Ok(());
             }
+        }
+    }
+
+    /// What `topic` keeps at this moment, by the broker's settings and the `retentions` of all its apps.
+    fn retention_of(&self, topic: &str, retentions: &[Retention]) -> TopicRetention {
+        let now_ms = self.space.world().wall().0;
+        let cutoff = |kept_ms| Wall(now_ms.saturating_sub(kept_ms));
+
+        let mut dead_letters = Vec::new();
+        let mut handled = BTreeSet::new();
+        for retention in retentions {
+            if let Some(limit) = &retention.dead_letters {
+                dead_letters.push((limit.group.clone(), cutoff(limit.time_ms)));
+            }
+            // The other limits only shorten the time, so without one the app keeps nothing.
+            if retention.time_ms > 0 {
+                handled.insert(Limits {
+                    cutoff: cutoff(retention.time_ms),
+                    messages: retention.messages.unwrap_or(u64::MAX),
+                    bytes: retention.bytes,
+                });
+            }
+        }
+
+        TopicRetention {
+            awaits_subscribers: self.settings.keeps_without_subscribers,
+            without_groups: cutoff(whole_millis(self.settings.retention)),
+            dead_letters,
+            has_copies: self.settings.copies_of.is_some(),
+            handled,
+            is_compacted: retentions.iter().any(|retention| retention.compacts(topic)),
         }
     }
 }
@@ -223,8 +249,8 @@ struct TopicRetention {
     has_copies: bool,
     /// A topic with groups keeps the handled messages that are within any of these.
     handled: BTreeSet<Limits>,
-    /// The newest message of each key.
-    newest: bool,
+    /// Whether the newest message of each key stays in any case.
+    is_compacted: bool,
 }
 
 impl TopicRetention {
@@ -246,6 +272,7 @@ impl TopicRetention {
     }
 }
 
+/// What one app keeps of the handled messages: those that are within all three limits.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Limits {
     /// Only messages that were published after this time are kept.
@@ -254,6 +281,30 @@ struct Limits {
     messages: u64,
     /// Most bytes of handled messages.
     bytes: Option<u64>,
+}
+
+impl Limits {
+    /// How many of `front`, the first messages above the floor, are beyond one of these limits. The topic has had
+    /// `published` messages in all.
+    fn count_beyond(&self, front: &[Entry], published: u64, trim: &Trim) -> usize {
+        let first_young = front.iter().position(|entry| is_young(&entry.value.bytes, self.cutoff));
+        let too_old = first_young.unwrap_or(front.len());
+
+        let stored = published.saturating_sub(trim.count);
+        let too_many = usize::try_from(stored.saturating_sub(self.messages)).unwrap_or(usize::MAX);
+
+        let mut too_heavy = 0;
+        let mut weight = trim.weight;
+        for entry in front {
+            if self.bytes.is_none_or(|bytes| weight <= bytes) {
+                break;
+            }
+            weight = weight.saturating_sub(size(entry));
+            too_heavy += 1;
+        }
+
+        too_old.max(too_many).max(too_heavy).min(front.len())
+    }
 }
 
 /// Deletes one batch of messages that no group needs and that are not `kept`. Returns whether there may be more.
@@ -267,12 +318,13 @@ async fn delete_batch(
     if tx.get(&KEPT_TOPICS, names).await?.is_some() {
         return Ok(false);
     }
+
     let groups = tx.scan(&keys.groups, usize::MAX, Direction::Forward).await?;
     if groups.more {
         // More groups than fit into a page: the positions of the others are unknown.
         return Ok(false);
     }
-    let before = match tx.get_raw(&keys.trim).await? {
+    let stored_trim = match tx.get_raw(&keys.trim).await? {
         Some(value) => Trim::decode_record(value.bytes)?,
         None => Trim::default(),
     };
@@ -281,18 +333,22 @@ async fn delete_batch(
     // only at its end.
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
     let snapshot = &*snapshot;
-    let mut trim = before;
+    let mut trim = stored_trim;
     let next = next_deletions(snapshot, keys, names, kept, &groups.entries, &mut trim).await;
     let Deletions { writes, has_more } = next.map_err(TransactError::Refused)?;
-    if trim != before {
+
+    if trim != stored_trim {
         tx.making_room();
-        writes.into_iter().for_each(|write| tx.write(write));
+        for write in writes {
+            tx.write(write);
+        }
         let value = trim.encode_record();
         tx.write(Write::Put { key: keys.trim.clone(), value, expires_at: None });
     }
     Ok(has_more)
 }
 
+/// Chooses the next batch by the kind of topic, and moves `trim` past it.
 async fn next_deletions(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
@@ -301,14 +357,18 @@ async fn next_deletions(
     groups: &[Entry],
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
-    let Some(done) = done(snapshot, names, groups).await? else { return Ok(Deletions::default()) };
-    if trim.newest > 0 && !kept.newest {
-        compaction::end(snapshot, keys, names, done, trim).await
-    } else if groups.is_empty() || kept.awaits_subscribers && groups.iter().all(is_tail) {
+    let Some(settled_to) = lowest_floor(snapshot, names, groups).await? else {
+        return Ok(Deletions::default());
+    };
+
+    if trim.newest > 0 && !kept.is_compacted {
+        // Compaction was turned off. What it has kept lies below the floor, where no other batch looks.
+        compaction::end(snapshot, keys, names, settled_to, trim).await
+    } else if groups.is_empty() || (kept.awaits_subscribers && groups.iter().all(is_tail)) {
         // A tail only looks. What it has seen still waits for a subscriber, or for a redrive.
-        without_groups(snapshot, keys, names, kept, done, trim).await
+        next_without_groups(snapshot, keys, names, kept, settled_to, trim).await
     } else {
-        handled(snapshot, keys, names, kept, done, trim).await
+        next_handled(snapshot, keys, names, kept, settled_to, trim).await
     }
 }
 
@@ -317,35 +377,35 @@ fn is_tail(group: &Entry) -> bool {
 }
 
 /// The lowest floor of all `groups`; `None` if a group has no cursor.
-async fn done(
+async fn lowest_floor(
     snapshot: &dyn Snapshot,
-    names: &(String, String),
+    (broker, topic): &(String, String),
     groups: &[Entry],
 ) -> Result<Option<Stamp>, StoreError> {
-    let mut done = Stamp { revision: u64::MAX, index: u16::MAX };
+    let mut lowest = Stamp { revision: u64::MAX, index: u16::MAX };
     for entry in groups {
         let (_, _, group) = GROUPS.decode_key(&entry.key)?;
-        let key = CURSORS.key(&(names.0.clone(), names.1.clone(), PARTITION, group));
+        let key = CURSORS.key(&(broker.clone(), topic.clone(), PARTITION, group));
         let Some(cursor) = snapshot.get(&key).await? else { return Ok(None) };
-        done = done.min(Cursor::decode_record(cursor.bytes)?.floor.into());
+        lowest = lowest.min(Cursor::decode_record(cursor.bytes)?.floor.into());
     }
-    Ok(Some(done))
+    Ok(Some(lowest))
 }
 
-/// The next batch of a topic without groups: messages older than the retention time. Its tails have read up to `done`.
-async fn without_groups(
+/// The next batch of a topic without groups: messages older than the retention time. Its tails have read up to `settled_to`.
+async fn next_without_groups(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
     kept: &TopicRetention,
-    done: Stamp,
+    settled_to: Stamp,
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
     let floor = Stamp::from(trim.floor);
-    if done <= floor {
+    if settled_to <= floor {
         return Ok(Deletions::default());
     }
-    let range = keys.through(floor, done);
+    let range = keys.through(floor, settled_to);
     let is_kept = |entry: &Entry| kept.keeps_unread(&entry.value.bytes);
 
     // Usually there is nothing to delete, and only this one row is read.
@@ -353,62 +413,60 @@ async fn without_groups(
     if first.entries.iter().all(is_kept) {
         return Ok(Deletions::default());
     }
+
     let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let count = page.entries.iter().position(is_kept).unwrap_or(page.entries.len());
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
     Ok(Deletions { writes, has_more: page.more && count == page.entries.len() })
 }
 
-/// The next batch of a topic whose groups have all settled the messages up to `done`.
-async fn handled(
+/// The next batch of a topic whose groups have all settled the messages up to `settled_to`.
+async fn next_handled(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
     kept: &TopicRetention,
-    done: Stamp,
+    settled_to: Stamp,
     trim: &mut Trim,
 ) -> Result<Deletions, StoreError> {
     let floor = Stamp::from(trim.floor);
-    if done <= floor {
+    if settled_to <= floor {
         return Ok(Deletions::default());
     }
 
-    let weighs_more = kept.handled.iter().any(|limits| limits.bytes.is_some())
-        && weigh(snapshot, keys, done, trim).await?;
-    let page = snapshot.scan(&keys.through(floor, done), DELETE_BATCH, Direction::Forward).await?;
+    let limits_bytes = kept.handled.iter().any(|limits| limits.bytes.is_some());
+    let has_more_to_weigh = limits_bytes && weigh(snapshot, keys, settled_to, trim).await?;
+    let page =
+        snapshot.scan(&keys.through(floor, settled_to), DELETE_BATCH, Direction::Forward).await?;
+
+    // A message stays as long as one app keeps it.
     let mut count = page.entries.len();
     for limits in &kept.handled {
-        let young =
-            page.entries.iter().position(|entry| is_young(&entry.value.bytes, limits.cutoff));
-        let tally = snapshot.get(&keys.tally).await?;
-        let tally = tally.map(|value| Tally::decode_record(value.bytes)).transpose()?;
-        let stored = tally.unwrap_or_default().0.saturating_sub(trim.count);
-        let too_many = stored.saturating_sub(limits.messages);
-        let too_many = usize::try_from(too_many).unwrap_or(count).min(count);
-        let mut weight = trim.weight;
-        let too_heavy = page.entries.iter().take_while(|entry| {
-            let is_over = limits.bytes.is_some_and(|bytes| weight > bytes);
-            weight = weight.saturating_sub(size(entry));
-            is_over
-        });
-        count = young.unwrap_or(count).max(too_many).max(too_heavy.count()).min(count);
+        let published = match snapshot.get(&keys.tally).await? {
+            Some(value) => Tally::decode_record(value.bytes)?.0,
+            None => 0,
+        };
+        count = count.min(limits.count_beyond(&page.entries, published, trim));
     }
+
     let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
-    Ok(Deletions { writes, has_more: weighs_more || page.more && count == page.entries.len() })
+    let has_more_to_delete = page.more && count == page.entries.len();
+    Ok(Deletions { writes, has_more: has_more_to_weigh || has_more_to_delete })
 }
 
 /// Adds the sizes of the next batch of settled messages to `trim`, each once. Returns whether there are more.
 async fn weigh(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
-    done: Stamp,
+    settled_to: Stamp,
     trim: &mut Trim,
 ) -> Result<bool, StoreError> {
     let from = trim.weighed_to.map_or(trim.floor.into(), Stamp::from);
-    if done <= from {
+    if settled_to <= from {
         return Ok(false);
     }
-    let page = snapshot.scan(&keys.through(from, done), DELETE_BATCH, Direction::Forward).await?;
+    let page =
+        snapshot.scan(&keys.through(from, settled_to), DELETE_BATCH, Direction::Forward).await?;
     if let Some(last) = page.entries.last() {
         trim.weighed_to = Some(stamp_of(&last.key)?.into());
         trim.weight += page.entries.iter().map(size).sum::<u64>();
@@ -428,6 +486,7 @@ async fn delete_front(
     let Some(last) = leaving.last() else { return Ok(Vec::new()) };
     let floor = Stamp::from(trim.floor);
     let last = stamp_of(&last.key)?;
+
     let urgent = keys.urgent_through(last);
     let any_urgent = !snapshot.scan(&urgent, 1, Direction::Forward).await?.entries.is_empty();
     let mut writes = Vec::new();
@@ -440,11 +499,12 @@ async fn delete_front(
     if trim.weighed_to.is_some_and(|to| Stamp::from(to) > last) {
         trim.weight = trim.weight.saturating_sub(leaving.iter().map(size).sum());
     } else {
+        // All that was weighed is leaving, so the next weighing starts at the new floor.
         trim.weighed_to = None;
         trim.weight = 0;
     }
 
-    if kept.newest {
+    if kept.is_compacted {
         writes.extend(compaction::keep_newest(snapshot, keys, names, leaving, trim).await?);
     } else {
         writes.push(Write::DeleteRange { range: keys.through(floor, last) });

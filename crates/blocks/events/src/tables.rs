@@ -176,10 +176,12 @@ impl Record for Stored {
 #[derive(Clone, Debug)]
 pub(crate) struct TopicKeys {
     pub(crate) topic: Bytes,
+    /// The prefix of its messages, which a stamp follows.
     pub(crate) messages: Bytes,
     pub(crate) tally: Bytes,
     pub(crate) trim: Bytes,
     pub(crate) groups: KeyRange,
+    /// The prefix of its index of urgent messages.
     pub(crate) urgent: Bytes,
     /// Its row in [`KEPT_TOPICS`].
     pub(crate) kept: Bytes,
@@ -187,18 +189,16 @@ pub(crate) struct TopicKeys {
 
 impl TopicKeys {
     pub(crate) fn new(broker: &str, topic: &str) -> Self {
-        let broker = broker.to_owned();
-        let topic = topic.to_owned();
-        let pair = (broker, topic);
-        let partition = (pair.0.clone(), pair.1.clone(), PARTITION);
+        let partition = (broker.to_owned(), topic.to_owned(), PARTITION);
+        let names = (broker.to_owned(), topic.to_owned());
         Self {
-            topic: TOPICS.key(&pair),
+            topic: TOPICS.key(&names),
             messages: MESSAGES.start_with(&partition),
             tally: TALLIES.key(&partition),
             trim: TRIMS.key(&partition),
-            groups: GROUPS.range(&pair),
+            groups: GROUPS.range(&names),
             urgent: URGENT.start_with(&partition),
-            kept: KEPT_TOPICS.key(&pair),
+            kept: KEPT_TOPICS.key(&names),
         }
     }
 
@@ -213,25 +213,25 @@ impl TopicKeys {
             Some(before) => Some(stamped(&self.messages, before)),
             None => self.all().end,
         };
-        KeyRange { start: next(&self.messages, after), end }
+        KeyRange { start: key_after(&self.messages, after), end }
     }
 
     /// The urgent index entries after `after`, the stamp of such an entry.
     pub(crate) fn urgent_after(&self, after: Stamp) -> KeyRange {
         KeyRange {
-            start: next(&self.urgent, after),
+            start: key_after(&self.urgent, after),
             end: KeyRange::prefix(self.urgent.clone()).end,
         }
     }
 
     /// The urgent index entries up to and including `last`.
     pub(crate) fn urgent_through(&self, last: Stamp) -> KeyRange {
-        KeyRange::new(self.urgent.clone(), next(&self.urgent, last))
+        KeyRange::new(self.urgent.clone(), key_after(&self.urgent, last))
     }
 
     /// The messages after `after`, up to and including `last`.
     pub(crate) fn through(&self, after: Stamp, last: Stamp) -> KeyRange {
-        KeyRange::new(next(&self.messages, after), next(&self.messages, last))
+        KeyRange::new(key_after(&self.messages, after), key_after(&self.messages, last))
     }
 }
 
@@ -243,6 +243,7 @@ pub(crate) struct GroupKeys {
     pub(crate) claim: Bytes,
     pub(crate) ended_claim: Bytes,
     pub(crate) members: Bytes,
+    /// This and the next two are prefixes, which the stamp of a message follows.
     pub(crate) attempts: Bytes,
     pub(crate) parked: Bytes,
     pub(crate) notices: Bytes,
@@ -253,24 +254,27 @@ impl GroupKeys {
         let broker = broker.to_owned();
         let topic = topic.to_owned();
         let group = group.to_owned();
-        let whole = (broker.clone(), topic.clone(), PARTITION, group.clone());
+        let on_partition = (broker.clone(), topic.clone(), PARTITION, group.clone());
         Self {
             group: GROUPS.key(&(broker, topic, group)),
-            cursor: CURSORS.key(&whole),
-            claim: CLAIMS.key(&whole),
-            ended_claim: ENDED_CLAIMS.key(&whole),
-            members: MEMBERS.key(&whole),
-            attempts: ATTEMPTS.start_with(&whole),
-            parked: PARKED.start_with(&whole),
-            notices: NOTICES.start_with(&whole),
+            cursor: CURSORS.key(&on_partition),
+            claim: CLAIMS.key(&on_partition),
+            ended_claim: ENDED_CLAIMS.key(&on_partition),
+            members: MEMBERS.key(&on_partition),
+            attempts: ATTEMPTS.start_with(&on_partition),
+            parked: PARKED.start_with(&on_partition),
+            notices: NOTICES.start_with(&on_partition),
         }
     }
 
-    /// The writes that park the stored `message`.
+    /// The writes that park the stored `message`: first that of its attempts, then that of its copy.
     pub(crate) fn park(&self, stamp: Stamp, attempts: &Attempts, message: Bytes) -> [Write; 2] {
-        [(&self.attempts, attempts.encode_record()), (&self.parked, message)].map(
-            |(prefix, value)| Write::Put { key: stamped(prefix, stamp), value, expires_at: None },
-        )
+        let put = |prefix: &Bytes, value| Write::Put {
+            key: stamped(prefix, stamp),
+            value,
+            expires_at: None,
+        };
+        [put(&self.attempts, attempts.encode_record()), put(&self.parked, message)]
     }
 
     /// The writes that delete a parked message.
@@ -294,7 +298,7 @@ pub(crate) fn stamped(prefix: &[u8], stamp: Stamp) -> Bytes {
 }
 
 /// The first key after the one of `stamp`.
-fn next(prefix: &[u8], stamp: Stamp) -> Bytes {
+fn key_after(prefix: &[u8], stamp: Stamp) -> Bytes {
     let mut key = Vec::with_capacity(prefix.len() + Stamp::BYTES + 1);
     key.extend_from_slice(prefix);
     key.extend_from_slice(&stamp.to_bytes());
@@ -321,11 +325,18 @@ pub fn id(stamp: Stamp) -> String {
 /// The stamp of the message with this id.
 #[must_use]
 pub fn parse_id(id: &str) -> Option<Stamp> {
-    let (revision, index) = id.split_at_checked(16).filter(|(_, index)| index.len() == 4)?;
+    const REVISION_DIGITS: usize = 16;
+    const INDEX_DIGITS: usize = 4;
+
+    let (revision, index) = id.split_at_checked(REVISION_DIGITS)?;
+    if index.len() != INDEX_DIGITS {
+        return None;
+    }
     // `from_str_radix` would also take a sign.
     if !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }
+
     let revision = u64::from_str_radix(revision, 16).ok()?;
     Some(Stamp { revision, index: u16::from_str_radix(index, 16).ok()? })
 }
@@ -397,19 +408,29 @@ pub(crate) struct Referrer {
     pub(crate) before: Option<u32>,
 }
 
+// The tags of the fields that are read without decoding their record.
+const MESSAGE_KEY_TAG: u32 = 7;
+const MESSAGE_URGENT_TAG: u32 = 9;
+const MESSAGE_BLOB_TAG: u32 = 10;
+const LATER_MESSAGE_TAG: u32 = 2;
+
 /// The blob of a stored [`Message`].
 fn blob_of(stored: &[u8]) -> Option<Blob> {
-    prost::Message::decode(delimited(stored, 10)?).ok()
+    prost::Message::decode(delimited(stored, MESSAGE_BLOB_TAG)?).ok()
 }
 
 /// The blob that a row of any table refers to.
 pub(crate) fn blob_in_row(key: &[u8], value: &[u8]) -> Option<Blob> {
     static PREFIXES: LazyLock<[Bytes; 3]> =
         LazyLock::new(|| [MESSAGES.start_with(&()), PARKED.start_with(&()), LATER.start_with(&())]);
-    match PREFIXES.each_ref().map(|prefix| key.starts_with(prefix)) {
-        [true, ..] | [_, true, _] => blob_of(value),
-        [.., true] => blob_of(delimited(value, 2)?),
-        _ => None,
+    let [messages, parked, delayed] = &*PREFIXES;
+
+    if key.starts_with(messages) || key.starts_with(parked) {
+        blob_of(value)
+    } else if key.starts_with(delayed) {
+        blob_of(delimited(value, LATER_MESSAGE_TAG)?)
+    } else {
+        None
     }
 }
 
@@ -421,7 +442,7 @@ pub(crate) fn full_size(stored: &[u8]) -> usize {
 
 /// The key of a stored [`Message`], without decoding the other fields.
 pub(crate) fn key_of(stored: &[u8]) -> Option<&str> {
-    std::str::from_utf8(delimited(stored, 7)?).ok()
+    std::str::from_utf8(delimited(stored, MESSAGE_KEY_TAG)?).ok()
 }
 
 /// The value of the length-delimited field `wanted`.
@@ -434,7 +455,7 @@ fn delimited(stored: &[u8], wanted: u32) -> Option<&[u8]> {
 /// Whether a stored [`Message`] is urgent.
 pub(crate) fn is_urgent(stored: &[u8]) -> bool {
     // Protobuf omits the field when it is false.
-    field(stored, 9).is_some()
+    field(stored, MESSAGE_URGENT_TAG).is_some()
 }
 
 const VARINT: u8 = encoding::WireType::Varint as u8;
@@ -445,6 +466,7 @@ const SAFE_VARINT_BYTES: usize = 9;
 /// The rest of a stored record, starting at the value of the field `wanted`.
 fn field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
     // Each delivery asks for several fields that are mostly absent, so the usual forms are passed over without the decoder.
+    // Those have a key of one byte: the tag, and the wire type in the three lowest bits.
     while let [key @ 8..0x80, value @ ..] = stored {
         let wire_type = key & 7;
         if u32::from(key >> 3) == wanted {
@@ -721,12 +743,23 @@ pub(crate) struct Trim {
     pub(crate) weight: u64,
 }
 
+/// Where the stored messages of a partition begin.
+#[derive(Clone, Copy)]
+pub(crate) struct LogStart {
+    /// Every stored message has a later stamp.
+    pub(crate) after: Stamp,
+    /// How many messages were deleted.
+    pub(crate) deleted: u64,
+}
+
 impl Trim {
-    /// The stamp before the first stored message, and the number of deleted messages.
-    pub(crate) fn start(&self) -> (Stamp, u64) {
+    pub(crate) fn start(&self) -> LogStart {
         match self.newest {
-            0 => (self.floor.into(), self.count),
-            newest => (Stamp::default(), self.count.saturating_sub(newest)),
+            0 => LogStart { after: self.floor.into(), deleted: self.count },
+            // What compaction keeps may lie anywhere below the floor.
+            newest => {
+                LogStart { after: Stamp::default(), deleted: self.count.saturating_sub(newest) }
+            }
         }
     }
 }
@@ -747,8 +780,8 @@ impl From<Stamp> for StoredStamp {
 }
 
 impl From<StoredStamp> for Stamp {
-    fn from(place: StoredStamp) -> Self {
-        Self { revision: place.revision, index: u16::try_from(place.index).unwrap_or(u16::MAX) }
+    fn from(stored: StoredStamp) -> Self {
+        Self { revision: stored.revision, index: u16::try_from(stored.index).unwrap_or(u16::MAX) }
     }
 }
 

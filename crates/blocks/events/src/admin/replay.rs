@@ -12,8 +12,8 @@ use crate::{
     limits::COMMIT_WITHIN,
     names::check_name,
     tables::{
-        ATTEMPTS, Attempts, Cursor, Group, GroupKeys, Message, STORED_MESSAGES, Tally, TopicKeys,
-        Trim, parse_id,
+        ATTEMPTS, Attempts, Cursor, Group, GroupKeys, LogStart, Message, STORED_MESSAGES, Tally,
+        TopicKeys, Trim, parse_id,
     },
 };
 use outrigger_kernel::{Deadline, Wall};
@@ -234,7 +234,7 @@ impl Broker {
         let trim = snapshot.get(&keys.trim).await.map_err(StoreError::from)?;
         let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose();
         let trim = trim.map_err(StoreError::from)?.unwrap_or_default();
-        let (mut floor, mut offset) = trim.start();
+        let LogStart { after: mut floor, deleted: mut offset } = trim.start();
         if *place == Place::Start {
             return Ok(Location { trim, floor, offset });
         }
@@ -287,8 +287,9 @@ async fn set(
         }
 
         // Skip messages that were deleted meanwhile.
-        let (gone, count) = trim.start();
-        let (floor, settled) = if gone > floor { (gone, count) } else { (floor, offset) };
+        let start = trim.start();
+        let (floor, settled) =
+            if start.after > floor { (start.after, start.deleted) } else { (floor, offset) };
         let cursor = Cursor { floor: floor.into(), settled, inherits, ..Cursor::default() };
         let put = |key: &bytes::Bytes, value| {
             tx.write(Write::Put { key: key.clone(), value, expires_at: None });

@@ -22,7 +22,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         .flat_map(|component| of_broker(&component.broker, &component.name, &component.app, now))
         .collect();
     if let Some(subscriptions) = host.part::<Subscriptions>().get() {
-        if let Some((since, cause)) = subscriptions.discovery_failure().as_deref() {
+        if let Some(failure) = subscriptions.discovery_failure() {
             let app = host.storage_name();
             let problem = if subscriptions.is_closed_to_gateway() {
                 let what = "the app gets no requests from the gateway until it lists its subscriptions, or responds with 404 if it has none";
@@ -32,17 +32,15 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
                 ListedProblem::new(Severity::Warning, "subscription-failing", &app, what)
             };
 
-            problems.push(problem.since(*since).cause(cause).next(command_line(
+            problems.push(problem.since(failure.since).cause(&failure.cause).next(command_line(
                 "metadata",
                 &[],
                 Some(app.as_str()),
             )));
         }
-        problems.extend(subscriptions.refusals().iter().map(
-            |((pubsub, topic), (since, cause))| {
-                unread(&host.storage_name(), (pubsub, topic), (*since, cause))
-            },
-        ));
+        problems.extend(subscriptions.refusals().iter().map(|((pubsub, topic), failure)| {
+            unread(&host.storage_name(), (pubsub, topic), (failure.since, &failure.cause))
+        }));
     }
 
     problems.extend(Subscriptions::without_port(host).iter().map(|subscription| {

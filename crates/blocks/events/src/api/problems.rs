@@ -4,7 +4,7 @@ use super::readers::Readers;
 use crate::{
     TAIL_GROUP,
     outbox::OUTBOX,
-    survey::{self, DeadLetters, Lag, RegisteredGroup},
+    survey::{self, DeadLetters, FailingEvent, Lag, RegisteredGroup},
     tables::{Attempts, RELAY_QUEUES},
 };
 use outrigger_kernel::{BoxFuture, StorageName, Wall};
@@ -14,7 +14,7 @@ use outrigger_server::{
     metrics::{Declared, Sample},
     problems::{Apps, ListedProblem, Severity, command_line, most_urgent},
 };
-use outrigger_work::{Limit, Scan};
+use outrigger_work::{Limit, Row, Scan};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// A group lags when an event has waited for this long.
@@ -60,28 +60,26 @@ pub fn overdue<'a>(
     Box::pin(async move {
         let lags = lags_of(&Readers::of(host), app).await?;
         let now = host.world.wall();
-        let waited = |(registered, lag): (RegisteredGroup, Lag)| {
-            Some((
-                format!("{}/{}", registered.broker, registered.topic),
-                Duration::from_millis(age_ms(lag.oldest?, now)),
-            ))
-        };
-        Ok(lags.into_iter().filter_map(waited).collect())
+
+        let mut waits = Vec::new();
+        for GroupLag { registered, lag } in lags {
+            let Some(oldest) = lag.oldest else { continue };
+            let topic = format!("{}/{}", registered.broker, registered.topic);
+            waits.push((topic, Duration::from_millis(age_ms(oldest, now))));
+        }
+        Ok(waits)
     })
 }
 
 /// The events that are due for `app`, with those that it is handling, and those that only its runtimes can pass on to other brokers.
 pub(crate) async fn backlog(readers: &Readers, app: &StorageName) -> Result<u64, StoreFault> {
-    let mut due = lags_of(readers, app).await?.iter().map(|(_, lag)| lag.due).sum();
+    let mut due = lags_of(readers, app).await?.iter().map(|group| group.lag.due).sum();
     let Some(store) = &readers.store else { return Ok(due) };
     let snapshot = store.snapshot(Level::Linearizable).await?;
     let now = store.world().wall();
-    for queue in survey::groups(&*snapshot, None)
-        .await?
-        .into_iter()
-        .filter(|registered| registered.broker.starts_with(OUTBOX))
-    {
-        if outbox_of(&*snapshot, &queue).await?.app == *app {
+
+    for queue in survey::groups(&*snapshot, None).await? {
+        if queue.broker.starts_with(OUTBOX) && outbox_of(&*snapshot, &queue).await?.app == *app {
             due += queue.lag(&*snapshot, now).await?.events;
         }
     }
@@ -106,41 +104,59 @@ struct Outbox {
 async fn outbox_of(snapshot: &dyn Snapshot, queue: &RegisteredGroup) -> Result<Outbox, StoreFault> {
     let range = RELAY_QUEUES.range(&(queue.broker.clone(),));
     let rows = Scan::new(snapshot, &RELAY_QUEUES, range).limit(QUEUES_MAX).rows().await?;
-    let owner = rows.into_iter().find(|row| row.value.topic == queue.topic);
-    let (_, topic, app_id) =
-        owner.map_or_else(|| (String::new(), queue.topic.clone(), String::new()), |row| row.key);
+    let (topic, app_id) = match rows.into_iter().find(|row| row.value.topic == queue.topic) {
+        Some(Row { key: (_, topic, app_id), .. }) => (topic, app_id),
+        None => (queue.topic.clone(), String::new()),
+    };
+
     let name = queue.broker.trim_start_matches(OUTBOX);
     let (namespace, store) = name.split_once('/').unwrap_or(("", name));
     Ok(Outbox { app: StorageName::new(namespace, &app_id), store: store.to_owned(), topic })
 }
 
-async fn lags_of(
-    readers: &Readers,
-    app: &StorageName,
-) -> Result<Vec<(RegisteredGroup, Lag)>, StoreFault> {
+/// A group, and how far it is behind.
+struct GroupLag {
+    registered: RegisteredGroup,
+    lag: Lag,
+}
+
+/// The groups of `app`, without the queues of its outboxes.
+async fn lags_of(readers: &Readers, app: &StorageName) -> Result<Vec<GroupLag>, StoreFault> {
     let mut lags = Vec::new();
     for (space, broker) in readers.spaces() {
         let snapshot = space.snapshot(Level::Linearizable).await?;
         for registered in survey::groups(&*snapshot, broker).await? {
             if !registered.broker.starts_with(OUTBOX) && readers.reads(app, &registered) {
                 let lag = registered.lag(&*snapshot, space.world().wall()).await?;
-                lags.push((registered, lag));
+                lags.push(GroupLag { registered, lag });
             }
         }
     }
     Ok(lags)
 }
 
+/// The late events of an outbox.
+struct OutboxLag {
+    outbox: Outbox,
+    lag: Lag,
+}
+
+/// The late delayed events for the broker of another system.
+struct UnsentLag {
+    app: StorageName,
+    component: String,
+    lag: Lag,
+}
+
 /// What the store shows, each with its app.
 #[derive(Default)]
 pub(crate) struct Findings {
-    groups: Vec<(StorageName, RegisteredGroup, Lag)>,
-    /// Their `topic` is the one that the events are for.
-    outboxes: Vec<(StorageName, RegisteredGroup, Lag)>,
+    /// Also those that are not behind, since each has gauges.
+    groups: Vec<(StorageName, GroupLag)>,
+    outboxes: Vec<OutboxLag>,
     /// Their `broker` is the name of the component.
     letters: Vec<(StorageName, DeadLetters)>,
-    /// The delayed events for other systems' brokers that are late, with the name of the component.
-    unsent: Vec<(StorageName, String, Lag)>,
+    unsent: Vec<UnsentLag>,
 }
 
 impl Findings {
@@ -149,6 +165,8 @@ impl Findings {
         for (space, broker) in readers.spaces() {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let now = space.world().wall();
+
+            // By broker, topic and group. A dead letter names only its group, and is shown under the app of that.
             let mut owners = BTreeMap::new();
             for registered in survey::groups(&*snapshot, broker).await? {
                 if registered.broker.starts_with(OUTBOX) {
@@ -163,39 +181,38 @@ impl Findings {
                 );
                 if apps.contains(&app) && !registered.group.starts_with(TAIL_GROUP) {
                     let lag = registered.lag(&*snapshot, now).await?;
-                    findings.groups.push((app, registered, lag));
+                    findings.groups.push((app, GroupLag { registered, lag }));
                 }
             }
 
             for (name, lag) in survey::unsent(&*snapshot, now).await? {
                 let (app, component) = name.rsplit_once('/').unwrap_or_default();
                 let app = StorageName::from_text(app);
-                if apps.contains(&app)
-                    && lag.oldest.is_some_and(|since| since.plus(LATE_AFTER) <= now)
-                {
-                    findings.unsent.push((app, component.to_owned(), lag));
+                if apps.contains(&app) && is_late(&lag, now) {
+                    findings.unsent.push(UnsentLag { app, component: component.to_owned(), lag });
                 }
             }
 
             for mut letters in survey::dead_letters(&*snapshot, broker).await? {
+                // The broker that holds copies for an external one is named after the app and its component.
                 let copied =
                     letters.broker.strip_suffix(COPIES).and_then(|name| name.split_once('/'));
-                let (app, broker) = match copied {
-                    Some((app_id, name)) => {
-                        (StorageName::new(letters.namespace.as_deref().unwrap_or(""), app_id), name)
+                let app = match copied {
+                    Some((app_id, component)) => {
+                        let app =
+                            StorageName::new(letters.namespace.as_deref().unwrap_or(""), app_id);
+                        letters.broker = component.to_owned();
+                        app
                     }
                     None => {
-                        let broker = &letters.broker;
-                        let newest = &letters.newest;
-                        let owner =
-                            owners.get(&[broker, &newest.topic, &newest.group].map(String::clone));
-                        (
-                            owner.cloned().unwrap_or_else(|| readers.app_of(broker, &newest.group)),
-                            &**broker,
-                        )
+                        let DeadLetters { broker, newest, .. } = &letters;
+                        let group = [broker, &newest.topic, &newest.group].map(String::clone);
+                        match owners.get(&group) {
+                            Some(owner) => owner.clone(),
+                            None => readers.app_of(broker, &newest.group),
+                        }
                     }
                 };
-                letters.broker = broker.to_owned();
                 if apps.contains(&app) {
                     findings.letters.push((app, letters));
                 }
@@ -212,12 +229,13 @@ impl Findings {
         now: Wall,
     ) -> Result<(), StoreFault> {
         let lag = queue.lag(snapshot, now).await?;
-        if lag.oldest.is_none_or(|since| since.plus(LATE_AFTER) > now) {
+        if !is_late(&lag, now) {
             return Ok(());
         }
-        let Outbox { app, store, topic } = outbox_of(snapshot, &queue).await?;
-        if apps.contains(&app) {
-            self.outboxes.push((app, RegisteredGroup { broker: store, topic, ..queue }, lag));
+
+        let outbox = outbox_of(snapshot, &queue).await?;
+        if apps.contains(&outbox.app) {
+            self.outboxes.push(OutboxLag { outbox, lag });
         }
         Ok(())
     }
@@ -228,74 +246,35 @@ impl Findings {
             labels: labels.map(str::to_owned).into(),
             value,
         };
-        let [events, seconds, dead] = &GAUGES;
+        let [lag_events, lag_seconds, dead_letters] = &GAUGES;
+
         let mut samples = Vec::new();
-        for (app, registered, lag) in &self.groups {
+        for (app, GroupLag { registered, lag }) in &self.groups {
             let labels = [app.as_str(), &registered.broker, &registered.topic, &registered.group];
-            samples.push(sample(events, labels, lag.events as f64));
-            samples.push(sample(
-                seconds,
-                labels,
-                lag.oldest.map_or(0, |since| age_ms(since, now)) as f64 / 1e3,
-            ));
+            let waited_ms = lag.oldest.map_or(0, |since| age_ms(since, now));
+            samples.push(sample(lag_events, labels, lag.events as f64));
+            samples.push(sample(lag_seconds, labels, waited_ms as f64 / 1e3));
         }
 
         for (app, letters) in &self.letters {
-            samples.push(sample(
-                dead,
-                [app.as_str(), &letters.broker, &letters.topic, &letters.newest.group],
-                letters.count as f64,
-            ));
+            let labels = [app.as_str(), &letters.broker, &letters.topic, &letters.newest.group];
+            samples.push(sample(dead_letters, labels, letters.count as f64));
         }
         samples
     }
 
     pub(crate) fn problems(&self, readers: &Readers, now: Wall) -> Vec<ListedProblem> {
         let mut problems = Vec::new();
-        for (app, registered, lag) in &self.groups {
-            let RegisteredGroup { broker, topic, group, record, .. } = registered;
-            let app_to_ask = readers.app_to_ask(app, broker);
-            let show =
-                command_line("topic show", &[broker, topic], app_to_ask.map(StorageName::as_str));
-            let mut of_group = Vec::new();
-            if record.paused {
-                let what = format!("the group {group} of {broker}/{topic} is paused");
-                let problem = ListedProblem::new(Severity::Warning, "group-paused", app, what)
-                    .cause(format!(
-                        "an operator has paused it; it has not handled {}",
-                        counted(lag.events, "event")
-                    ))
-                    .next(command_line(
-                        "topic resume",
-                        &[broker, topic, group],
-                        app_to_ask.map(StorageName::as_str),
-                    ));
-                let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
-                of_group.push(dated(problem, since));
-            } else {
-                of_group.extend(
-                    lag.failing
-                        .iter()
-                        .map(|(id, failed)| failing(app, registered, id, failed).next(&show)),
-                );
-                of_group.extend(
-                    late(readers, app, registered, lag, now).map(|problem| problem.next(&show)),
-                );
-            }
-
-            problems.extend(
-                of_group
-                    .into_iter()
-                    .map(|problem| about(problem, app_to_ask, [broker, topic, group])),
-            );
+        for (app, group) in &self.groups {
+            problems.extend(problems_of_group(readers, app, group, now));
         }
 
-        for (app, RegisteredGroup { broker, topic, .. }, lag) in &self.outboxes {
+        for OutboxLag { outbox: Outbox { app, store, topic }, lag } in &self.outboxes {
             let what = format!(
-                "the outbox of {broker} has not passed on {} for {topic}",
+                "the outbox of {store} has not passed on {} for {topic}",
                 counted(lag.events, "event")
             );
-            let reason = lag.failing.first().map(|(_, failed)| &*failed.reason);
+            let reason = lag.failing.first().map(|event| &*event.attempts.reason);
             let problem = ListedProblem::new(Severity::Error, "outbox-lags", app, what)
                 .cause(reason.unwrap_or(NOT_PASSED_ON))
                 .next("outrigger list")
@@ -303,7 +282,7 @@ impl Findings {
             problems.push(dated(problem, lag.oldest));
         }
 
-        for (app, component, lag) in &self.unsent {
+        for UnsentLag { app, component, lag } in &self.unsent {
             let what =
                 format!("{component} has not been given {}", counted(lag.events, "delayed event"));
             let problem = ListedProblem::new(Severity::Error, "delayed-events-lag", app, what)
@@ -311,16 +290,46 @@ impl Findings {
                 .next("outrigger list");
             problems.push(dated(problem, lag.oldest));
         }
-        problems.extend(self.letters.iter().map(|(app, letters)| dead(readers, app, letters)));
+
+        for (app, letters) in &self.letters {
+            problems.push(dead_letters_problem(readers, app, letters));
+        }
         most_urgent(problems)
     }
 }
 
-fn failing(
+fn problems_of_group(
+    readers: &Readers,
+    app: &StorageName,
+    GroupLag { registered, lag }: &GroupLag,
+    now: Wall,
+) -> Vec<ListedProblem> {
+    let RegisteredGroup { broker, topic, group, record, .. } = registered;
+    let app_to_ask = readers.app_to_ask(app, broker);
+    let runtime = app_to_ask.map(StorageName::as_str);
+    let about_group = |problem| about(problem, app_to_ask, [broker, topic, group]);
+
+    // A paused group gets no deliveries, so its lag and its failed events are no problems of their own.
+    if record.paused {
+        let what = format!("the group {group} of {broker}/{topic} is paused");
+        let unhandled = counted(lag.events, "event");
+        let problem = ListedProblem::new(Severity::Warning, "group-paused", app, what)
+            .cause(format!("an operator has paused it; it has not handled {unhandled}"))
+            .next(command_line("topic resume", &[broker, topic, group], runtime));
+        let since = (record.paused_at_ms > 0).then_some(Wall(record.paused_at_ms));
+        return vec![about_group(dated(problem, since))];
+    }
+
+    let show = command_line("topic show", &[broker, topic], runtime);
+    let failures = lag.failing.iter().map(|event| failure_problem(app, registered, event));
+    let lateness = lag_problem(readers, app, registered, lag, now);
+    failures.chain(lateness).map(|problem| about_group(problem.next(&show))).collect()
+}
+
+fn failure_problem(
     app: &StorageName,
     registered: &RegisteredGroup,
-    id: &str,
-    attempts: &Attempts,
+    FailingEvent { id, attempts }: &FailingEvent,
 ) -> ListedProblem {
     let RegisteredGroup { broker, topic, group, .. } = registered;
     let Attempts { failed, key, reason, .. } = attempts;
@@ -335,7 +344,7 @@ fn failing(
 }
 
 /// The problem of a group whose oldest event has waited too long.
-fn late(
+fn lag_problem(
     readers: &Readers,
     app: &StorageName,
     registered: &RegisteredGroup,
@@ -343,27 +352,37 @@ fn late(
     now: Wall,
 ) -> Option<ListedProblem> {
     let RegisteredGroup { broker, topic, group, .. } = registered;
+
+    // While there is a consumer, an event that has failed waits for its retry, which is no lag.
     let has_consumer = readers.may_have_consumer(registered);
-    let since = if has_consumer { lag.waiting_since } else { lag.oldest };
+    let since = if has_consumer { lag.waiting_since? } else { lag.oldest? };
 
     // In a full store, any backlog may be what takes the room.
-    let since = since.filter(|since| readers.is_store_full || since.plus(LATE_AFTER) <= now)?;
+    if !readers.is_store_full && now < since.plus(LATE_AFTER) {
+        return None;
+    }
+
     let what =
         format!("the group {group} of {broker}/{topic} is {} behind", counted(lag.events, "event"));
-    let (kind, cause) = match lag.failing.iter().find(|(_, failed)| !failed.key.is_empty()) {
-        _ if !has_consumer => {
-            ("no-consumer", "no running app reads as this group; if none is meant to, free its events with `outrigger topic replay --end`, and delete it with `outrigger topic delete-group`".to_owned())
-        }
-        Some((id, _)) => (
-            "group-lags",
-            format!("the event {id} keeps failing, and later events of its key wait until it is handled, or skipped with `outrigger topic skip`"),
-        ),
-        None => ("group-lags", "its consumers are too slow, hang, are not ready, keep ending their streams, or no longer subscribe".to_owned()),
+    let kind = if has_consumer { "group-lags" } else { "no-consumer" };
+    let blocking = lag.failing.iter().find(|event| !event.attempts.key.is_empty());
+    let cause = if !has_consumer {
+        "no running app reads as this group; if none is meant to, free its events with `outrigger topic replay --end`, and delete it with `outrigger topic delete-group`".to_owned()
+    } else if let Some(FailingEvent { id, .. }) = blocking {
+        format!(
+            "the event {id} keeps failing, and later events of its key wait until it is handled, or skipped with `outrigger topic skip`"
+        )
+    } else {
+        "its consumers are too slow, hang, are not ready, keep ending their streams, or no longer subscribe".to_owned()
     };
     Some(ListedProblem::new(Severity::Error, kind, app, what).since(since).cause(cause))
 }
 
-fn dead(readers: &Readers, app: &StorageName, letters: &DeadLetters) -> ListedProblem {
+fn dead_letters_problem(
+    readers: &Readers,
+    app: &StorageName,
+    letters: &DeadLetters,
+) -> ListedProblem {
     let DeadLetters { broker, topic, newest, .. } = letters;
     let count = counted(letters.count, "dead letter");
     let group = &newest.group;
@@ -411,6 +430,10 @@ fn dated(problem: ListedProblem, since: Option<Wall>) -> ListedProblem {
 
 fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn is_late(lag: &Lag, now: Wall) -> bool {
+    lag.oldest.is_some_and(|since| since.plus(LATE_AFTER) <= now)
 }
 
 fn age_ms(since: Wall, now: Wall) -> u64 {

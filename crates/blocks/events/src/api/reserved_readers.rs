@@ -22,7 +22,7 @@ impl ReservedTopics {
             return false;
         }
         match Subscriptions::of(host).discovery_failure() {
-            Some(failure) => host.world.wall().since(failure.0) >= FAILING_APP_WAIT,
+            Some(failure) => host.world.wall().since(failure.since) >= FAILING_APP_WAIT,
             None => waited >= ABSENT_APP_WAIT,
         }
     }

@@ -95,7 +95,7 @@ impl Commits {
 
     /// Whether nothing is left to commit.
     pub(super) fn are_done(&self, ledger: &Ledger) -> bool {
-        self.saving.is_none() && !ledger.is_dirty(true)
+        self.saving.is_none() && !ledger.is_dirty()
     }
 
     /// When [`Commits::start`] may find something to do although nothing has happened.
@@ -103,7 +103,7 @@ impl Commits {
         if self.saving.is_some() {
             return None;
         }
-        let commit = ledger.is_dirty(!self.is_store_full()).then_some(self.next_at);
+        let commit = ledger.has_commit(!self.is_store_full()).then_some(self.next_at);
         self.full_until.into_iter().chain(commit).min()
     }
 
@@ -119,7 +119,7 @@ impl Commits {
         self.full_until = self.full_until.filter(|at| *at > now);
         let room = !self.is_store_full();
         let batching = now < self.next_at && !self.should_start_now(ledger, consumers);
-        if self.saving.is_some() || !ledger.is_dirty(room) || batching {
+        if self.saving.is_some() || !ledger.has_commit(room) || batching {
             return;
         }
         self.next_at = now.plus(COMMIT_INTERVAL);
@@ -181,7 +181,7 @@ impl Commits {
     /// them.
     fn refused(&mut self, ledger: &mut Ledger, rollback: Rollback) {
         ledger.refused(rollback);
-        if !ledger.is_dirty(true) {
+        if !ledger.is_dirty() {
             self.saved = ledger.verdict_count();
         }
     }

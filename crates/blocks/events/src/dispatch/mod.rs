@@ -315,7 +315,7 @@ impl Dispatcher {
         let parked =
             ledger.take_parked(LOAD_MAX, |stamp, attempt| offered.contains_key(&(stamp, attempt)));
         let is_unread =
-            offered.last_key_value().is_some_and(|(last, _)| last.0 > ledger.unread().0);
+            offered.last_key_value().is_some_and(|((stamp, _), _)| *stamp > ledger.unread().after);
 
         // The last dispatcher had no more than this in flight.
         let Volume { count: messages, bytes } = ledger.read_ahead();

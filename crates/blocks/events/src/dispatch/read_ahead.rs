@@ -93,8 +93,8 @@ impl ReadAhead {
     ) {
         // Set before the read, so that the watch signals messages published during it.
         self.is_caught_up = true;
-        let (after, before) = ledger.unread();
-        let range = assignment.topic_keys.between(after, before);
+        let unread = ledger.unread();
+        let range = assignment.topic_keys.between(unread.after, unread.before);
         let space = assignment.space().clone();
         let held_room = assignment.held_max().saturating_sub(ledger.held());
         let room = messages.min(held_room).max(1);

@@ -6,7 +6,7 @@ use crate::{
     groups::claim::{ForeignClaim, OwnClaim},
     ledger::Ledger,
     limits::COMMIT_WITHIN,
-    tables::{ATTEMPTS, Claim, Cursor, Group, Members, Trim, unpack},
+    tables::{ATTEMPTS, Claim, Cursor, Group, LogStart, Members, Trim, unpack},
     writes,
 };
 use bytes::Bytes;
@@ -101,7 +101,7 @@ async fn claim(
 
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
-    let (floor, settled) = trim.start();
+    let LogStart { after: floor, deleted: settled } = trim.start();
     // Only the group of a component can be another one's successor.
     let inherits =
         settled > 0 && !is_auxiliary && !context.temporary_groups.contains(&assignment.group);

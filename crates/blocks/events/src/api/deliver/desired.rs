@@ -15,8 +15,15 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Since when and why each refused subscription is not served.
-pub(crate) type Refusals = BTreeMap<super::subscription::Key, (Wall, String)>;
+/// Since when and why something does not work.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) since: Wall,
+    pub(crate) cause: String,
+}
+
+/// The subscriptions that are refused.
+pub(crate) type Refusals = BTreeMap<super::subscription::Key, Failure>;
 
 /// The desired state.
 #[derive(Clone, Debug)]
@@ -65,7 +72,7 @@ pub(crate) struct Shared {
     pub(crate) listed: ArcSwap<Vec<pb::PubsubSubscription>>,
     pub(crate) refusals: ArcSwap<Refusals>,
     /// When and why the app did not say what it subscribes to.
-    pub(crate) discovery_failure: ArcSwapOption<(Wall, String)>,
+    pub(crate) discovery_failure: ArcSwapOption<Failure>,
     pub(crate) streams: Arc<StreamingSubscriptions>,
     /// Whether `listed` has what the running app has said of its subscriptions.
     pub(crate) is_complete: AtomicBool,
@@ -77,7 +84,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn set_discovery_failure(&self, cause: Option<String>) {
-        self.discovery_failure
-            .store(cause.map(|cause| Arc::new((self.target.world.wall(), cause))));
+        let failure = cause.map(|cause| Failure { since: self.target.world.wall(), cause });
+        self.discovery_failure.store(failure.map(Arc::new));
     }
 }

@@ -16,7 +16,7 @@ use super::{
     absence::Absence,
     app_consumer::AppConsumer,
     delivery::Context,
-    desired::{Desired, Progress, Refusals, Shared, Stage},
+    desired::{Desired, Failure, Progress, Refusals, Shared, Stage},
     discovery::{self, NoList},
     grpc_app::GrpcApp,
     http_app::HttpApp,
@@ -66,10 +66,12 @@ pub(crate) struct Reconciler {
     /// Whether it has had a broker. It is asked again when it gets its first.
     has_had_broker: bool,
     serving: BTreeMap<Key, ActiveSubscription>,
+    /// The subscriptions that were ended, and are finishing their deliveries. Only this task polls them.
     leaving: FuturesUnordered<BoxFuture<'static, Left>>,
     /// The leaving subscriptions whose successors wait for them.
     handovers: BTreeMap<Key, Handover>,
     refusals: Refusals,
+    /// Starts another pass while a subscription has failed to open, or waits for its predecessor.
     retry_timer: Option<BoxFuture<'static, ()>>,
 }
 
@@ -77,17 +79,17 @@ pub(crate) struct Reconciler {
 #[derive(Default)]
 struct App {
     listens: bool,
-    /// The wait for its port to open.
-    waiting: Option<BoxFuture<'static, ()>>,
-    /// From then on, the wait for its port to close. The next process may have other subscriptions.
-    closing: Option<BoxFuture<'static, ()>>,
+    port_opening: Option<BoxFuture<'static, ()>>,
+    /// Once it listens, the wait for its port to close. The next process may have other subscriptions.
+    port_closing: Option<BoxFuture<'static, ()>>,
     /// Notified by a delivery that has given up waiting for it.
-    is_unreachable: Arc<Notify>,
+    found_unreachable: Arc<Notify>,
     /// From then on, the wait for its port to open again.
     returning: Option<BoxFuture<'static, ()>>,
+    /// Its health at the last pass that could have asked it. Discovery runs when it becomes healthy, so clearing this has it asked again.
     was_healthy: bool,
     /// The wait for [`UNHEALTHY_MAX`].
-    unhealthy: Option<BoxFuture<'static, ()>>,
+    unhealthy_timer: Option<BoxFuture<'static, ()>>,
     /// Its programmatic subscriptions; `None` until discovery has ended.
     programmatic: Option<Vec<Arc<Subscription>>>,
     /// The running discovery.
@@ -106,6 +108,7 @@ struct ActiveSubscription {
     handle: SubscriptionHandle,
     /// The consumer that calls the app.
     route: Arc<dyn Consumer>,
+    /// Cancelled when it ends, so that its deliveries stop waiting for an unreachable app.
     leaving: CancellationToken,
 }
 
@@ -117,9 +120,18 @@ struct Handover {
     route: Arc<dyn Consumer>,
 }
 
+/// A subscription that is about to be opened.
+struct Opening<'a> {
+    key: Key,
+    subscription: &'a Arc<Subscription>,
+    /// `None` if the app has no broker of that name.
+    component: Option<&'a Arc<PubsubComponent>>,
+}
+
 /// Why a subscription is not served.
 struct Refusal {
     problem: Problem,
+    /// Whether it is tried again after [`RETRY_PAUSE`], and its predecessor is served meanwhile.
     transient: bool,
 }
 
@@ -147,36 +159,42 @@ impl Reconciler {
                 Stage::Gone => return,
                 Stage::Rest(grace) => {
                     self.stop_all(grace).await;
-                    self.list(&merge(&desired.declared, &[]), "the app does not run");
+                    self.publish_list(&merge(&desired.declared, &[]), "the app does not run");
                     true
                 }
                 Stage::Serve => self.reconcile(&mut desired).await,
             };
 
-            let routes = self.serving.iter().map(|(key, served)| (key, &served.route));
-            let routes = routes.chain(self.handovers.iter().map(|(key, old)| (key, &old.route)));
-            let routes = routes.map(|(key, route)| (key.clone(), Arc::clone(route)));
-            self.shared.streams.set_routes(routes.collect());
+            self.publish_routes();
             self.shared.progress.send_replace(Progress { number: desired.number, settled });
+
             tokio::select! {
                 // A shutdown also ends subscriptions, which is not unexpected.
                 biased;
                 changed = changes.changed() => if changed.is_err() { return },
-                () = changed(&mut desired.health) => {}
+                () = health_changed(&mut desired.health) => {}
                 Ok(()) = standby.changed() => {}
                 () = until_exposed(&self.shared), if !self.has_to_ask => self.has_to_ask = true,
                 () = finished(&mut self.retry_timer) => {}
-                () = finished(&mut self.app.waiting) => self.app.listens = true,
-                () = finished(&mut self.app.closing) => self.port_closed(),
+                () = finished(&mut self.app.port_opening) => self.app.listens = true,
+                () = finished(&mut self.app.port_closing) => self.port_closed(),
                 () = finished(&mut self.app.returning) => {}
-                () = finished(&mut self.app.unhealthy) => self.end_external(),
-                () = self.app.is_unreachable.notified() => self.await_return(),
-                wanted = finished(&mut self.app.asking) => self.discovered(wanted),
-                wanted = finished(&mut self.app.asking_again) => self.discovered(wanted),
+                () = finished(&mut self.app.unhealthy_timer) => self.end_external(),
+                () = self.app.found_unreachable.notified() => self.await_return(),
+                listed = finished(&mut self.app.asking) => self.discovered(listed),
+                listed = finished(&mut self.app.asking_again) => self.discovered(listed),
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
         }
+    }
+
+    /// Tells the app's streams which topics also have a route.
+    fn publish_routes(&self) {
+        let served = self.serving.iter().map(|(key, served)| (key, &served.route));
+        let handed_over = self.handovers.iter().map(|(key, old)| (key, &old.route));
+        let routes = served.chain(handed_over).map(|(key, route)| (key.clone(), Arc::clone(route)));
+        self.shared.streams.set_routes(routes.collect());
     }
 
     /// Runs one reconciliation pass. Returns whether nothing is left to do.
@@ -190,9 +208,10 @@ impl Reconciler {
 
         let Some(channel) = self.shared.target.app.clone() else {
             self.refuse_all(desired);
-            self.list(&merge(&desired.declared, &[]), "");
+            self.publish_list(&merge(&desired.declared, &[]), "");
             return true;
         };
+
         if !self.has_had_broker && !desired.components.of::<PubsubComponent>().is_empty() {
             // An app may have got its subscriptions together with its first broker, so it is asked as if it had recovered.
             self.has_had_broker = true;
@@ -202,28 +221,34 @@ impl Reconciler {
         self.ask_when_ready(&channel, healthy);
 
         let Some(programmatic) = &self.app.programmatic else {
-            self.list(
+            self.publish_list(
                 &merge(&desired.declared, &[]),
                 "the app has not yet said what it subscribes to",
             );
-            return self.app.listens && !(healthy && self.has_to_ask);
+            let expects_list = healthy && self.has_to_ask;
+            return self.app.listens && !expects_list;
         };
         let wanted = merge(&desired.declared, programmatic);
         self.end_unwanted(&wanted, desired);
 
-        let timer = || self.shared.target.world.sleep(UNHEALTHY_MAX);
-        self.app.unhealthy = (!healthy).then(|| self.app.unhealthy.take().unwrap_or_else(timer));
-        let held_back = desired.paused || desired.is_on_hold || !healthy;
-        for served in self.serving.values() {
-            let gives_way = self.app.returning.is_some();
-            if held_back || gives_way { served.handle.pause() } else { served.handle.resume() }
+        if healthy {
+            self.app.unhealthy_timer = None;
+        } else if self.app.unhealthy_timer.is_none() {
+            self.app.unhealthy_timer = Some(self.shared.target.world.sleep(UNHEALTHY_MAX));
         }
 
-        let mut served = wanted.clone();
+        // An app that is away only has its subscriptions paused. One that is held back also gets no new ones.
+        let held_back = desired.paused || desired.is_on_hold || !healthy;
+        let is_away = self.app.returning.is_some();
+        for served in self.serving.values() {
+            if held_back || is_away { served.handle.pause() } else { served.handle.resume() }
+        }
+
+        let mut to_serve = wanted.clone();
         if *self.shared.target.standby.borrow() {
             // See the module `standby`.
             let components = desired.components.of::<PubsubComponent>();
-            served.retain(|subscription| {
+            to_serve.retain(|subscription| {
                 components.get(&*subscription.pubsub).is_none_or(|component| is_embedded(component))
             });
             self.end_external();
@@ -231,26 +256,32 @@ impl Reconciler {
 
         let mut failed = false;
         if !held_back {
-            let to_retry = self.serve(&served, desired, &channel).await;
+            let to_retry = self.serve(&to_serve, desired, &channel).await;
             self.note_subscribed(desired, &to_retry);
             failed = !to_retry.is_empty();
         }
 
-        let waits = !held_back && !self.handovers.is_empty();
-        let pause = if failed { Some(RETRY_PAUSE) } else { waits.then_some(HANDOVER_PAUSE) };
-        self.retry_timer = pause.map(|pause| self.shared.target.world.sleep(pause));
-
-        let reason = match waits {
-            true => "the subscription that it replaces is finishing its deliveries",
-            false if served.len() < wanted.len() => {
-                "a rollout gives these events to another version"
-            }
-            false if desired.is_on_hold => "the store is on hold",
-            false => "the app is unhealthy or paused",
+        let awaits_handover = !held_back && !self.handovers.is_empty();
+        self.retry_timer = if failed {
+            Some(self.shared.target.world.sleep(RETRY_PAUSE))
+        } else if awaits_handover {
+            Some(self.shared.target.world.sleep(HANDOVER_PAUSE))
+        } else {
+            None
         };
-        self.list(&wanted, reason);
+
+        let reason = if awaits_handover {
+            "the subscription that it replaces is finishing its deliveries"
+        } else if to_serve.len() < wanted.len() {
+            "a rollout gives these events to another version"
+        } else if desired.is_on_hold {
+            "the store is on hold"
+        } else {
+            "the app is unhealthy or paused"
+        };
+        self.publish_list(&wanted, reason);
         self.shared.refusals.store(Arc::new(self.refusals.clone()));
-        !failed && !waits && (held_back || self.app.asking.is_none())
+        !failed && !awaits_handover && (held_back || self.app.asking.is_none())
     }
 
     /// Tells each broker whose subscriptions are all open, so that it may publish its stored events.
@@ -307,11 +338,12 @@ impl Reconciler {
     }
 
     fn await_return(&mut self) {
-        if let (None, Some(channel)) = (&self.app.returning, self.shared.target.app.clone()) {
-            tracing::warn!("the app is away; its events wait for it, or go to its other instances");
-            self.app.returning =
-                Some(Box::pin(async move { discovery::listening(&channel).await }));
+        if self.app.returning.is_some() {
+            return;
         }
+        let Some(channel) = self.shared.target.app.clone() else { return };
+        tracing::warn!("the app is away; its events wait for it, or go to its other instances");
+        self.app.returning = Some(Box::pin(async move { discovery::listening(&channel).await }));
     }
 
     /// Ends the subscriptions to external brokers. A paused one stays in its group while the app has an event of it, so an
@@ -327,16 +359,17 @@ impl Reconciler {
     fn ask_when_ready(&mut self, channel: &Arc<AppChannel>, healthy: bool) {
         let recovered = healthy && !self.app.was_healthy;
         if !self.app.listens {
-            self.app.waiting.get_or_insert_with(|| {
+            self.app.port_opening.get_or_insert_with(|| {
                 let channel = Arc::clone(channel);
                 Box::pin(async move { discovery::listening(&channel).await })
             });
             return;
-        } else if !self.has_to_ask {
+        }
+        if !self.has_to_ask {
             return;
         }
 
-        self.app.closing.get_or_insert_with(|| {
+        self.app.port_closing.get_or_insert_with(|| {
             let world = Arc::clone(&self.shared.target.world);
             let channel = Arc::clone(channel);
             Box::pin(async move { until_closed(&channel, &*world).await })
@@ -353,10 +386,8 @@ impl Reconciler {
             let shared = Arc::clone(&self.shared);
             let report = move |why| shared.set_discovery_failure(why);
             self.app.asking_again = None;
-            self.app.asking =
-                Some(Box::pin(
-                    async move { discovery::ask(&channel, &app_id, &*world, report).await },
-                ));
+            let ask = async move { discovery::ask(&channel, &app_id, &*world, report).await };
+            self.app.asking = Some(Box::pin(ask));
         } else {
             self.discovered(Err(NoList::NotOffered));
         }
@@ -365,12 +396,14 @@ impl Reconciler {
     /// Ends the subscriptions that are no longer wanted, or whose component is gone.
     fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
         let wanted: BTreeSet<Key> = wanted.iter().map(|subscription| subscription.key()).collect();
-        let gone = |key: &Key, _: &mut ActiveSubscription| {
+        let is_gone = |key: &Key, _: &mut ActiveSubscription| {
+            let (pubsub, _) = key;
             !wanted.contains(key)
-                || !desired.components.of::<PubsubComponent>().contains_key(&*key.0)
+                || !desired.components.of::<PubsubComponent>().contains_key(&**pubsub)
         };
         let gone: Vec<ActiveSubscription> =
-            self.serving.extract_if(.., gone).map(|(_, served)| served).collect();
+            self.serving.extract_if(.., is_gone).map(|(_, served)| served).collect();
+
         self.refusals.retain(|key, _| wanted.contains(key));
         self.handovers.retain(|key, _| wanted.contains(key));
         for served in gone {
@@ -418,6 +451,20 @@ impl Reconciler {
         self.handovers.contains_key(key)
     }
 
+    /// Whether `subscription` is served as it is, on an equal `component` that still allows it.
+    fn is_up_to_date(
+        &self,
+        key: &Key,
+        subscription: &Subscription,
+        component: &Arc<PubsubComponent>,
+    ) -> bool {
+        let Some(served) = self.serving.get(key) else { return false };
+        let (_, topic) = key;
+        *served.subscription == *subscription
+            && is_same(&served.component, component)
+            && component.can_subscribe(&self.shared.target.app_id, topic)
+    }
+
     /// Opens the wanted subscriptions that are missing or have changed. Returns those that failed transiently.
     async fn serve(
         &mut self,
@@ -426,10 +473,12 @@ impl Reconciler {
         channel: &Arc<AppChannel>,
     ) -> Vec<Key> {
         self.handovers.retain(|_, old| !old.left.is_cancelled());
+
         let mut opening = Vec::new();
         for subscription in wanted {
             let key = subscription.key();
-            if let Some(conflict) = ReservedTopics::against_app(&desired.components, &key.0, &key.1)
+            let (pubsub, topic) = &key;
+            if let Some(conflict) = ReservedTopics::against_app(&desired.components, pubsub, topic)
             {
                 if let Some(old) = self.serving.remove(&key) {
                     self.retire(old);
@@ -441,27 +490,23 @@ impl Reconciler {
                 continue;
             }
 
-            let component = desired.components.of::<PubsubComponent>().get(&*key.0);
-            let same = self.serving.get(&key).is_some_and(|served| {
-                *served.subscription == **subscription
-                    && component.is_some_and(|now| {
-                        is_same(&served.component, now)
-                            && now.can_subscribe(&self.shared.target.app_id, &key.1)
-                    })
-            });
-            if !same && !component.is_some_and(|new| self.awaits_handover(&key, new)) {
-                opening.push((key, subscription, component));
+            let component = desired.components.of::<PubsubComponent>().get(&**pubsub);
+            // Without a component it is opened all the same, and refused there.
+            if let Some(component) = component
+                && (self.is_up_to_date(&key, subscription, component)
+                    || self.awaits_handover(&key, component))
+            {
+                continue;
             }
+            opening.push(Opening { key, subscription, component });
         }
 
         let limit = slow_start::limit(&self.shared.target.world, opening.len());
         let mut opened = Vec::with_capacity(opening.len());
-        for part in opening.chunks(OPENING_MAX) {
-            let part = part.iter().map(|(key, subscription, component)| {
-                self.open(key.clone(), subscription, *component, channel, limit.clone())
-            });
-            let part = join_all(part);
-            opened.extend(part.await);
+        for batch in opening.chunks(OPENING_MAX) {
+            let opens = batch.iter().map(|opening| self.open(opening, channel, limit.clone()));
+            let all_opened = join_all(opens);
+            opened.extend(all_opened.await);
         }
 
         let mut failed = Vec::new();
@@ -494,18 +539,18 @@ impl Reconciler {
     /// Opens a subscription. The future does not borrow the reconciler, so that many can run at once.
     fn open(
         &self,
-        key: Key,
-        subscription: &Arc<Subscription>,
-        component: Option<&Arc<PubsubComponent>>,
+        opening: &Opening<'_>,
         channel: &Arc<AppChannel>,
         limit: Option<Arc<Semaphore>>,
     ) -> BoxFuture<'static, (Key, Result<ActiveSubscription, Refusal>)> {
-        let subscription = Arc::clone(subscription);
-        let component = component.cloned();
+        let key = opening.key.clone();
+        let subscription = Arc::clone(opening.subscription);
+        let component = opening.component.cloned();
         let channel = Arc::clone(channel);
         let target = self.shared.target.clone();
         let streams = Arc::clone(&self.shared.streams);
-        let noticed = Arc::clone(&self.app.is_unreachable);
+        let noticed = Arc::clone(&self.app.found_unreachable);
+
         Box::pin(async move {
             let world = Arc::clone(&target.world);
             let (component, mut context) =
@@ -513,6 +558,7 @@ impl Reconciler {
                     Ok(checked) => checked,
                     Err(problem) => return (key, Err(Refusal { problem, transient: false })),
                 };
+
             let has_stream = {
                 let streams = Arc::clone(&streams);
                 let key = key.clone();
@@ -566,12 +612,14 @@ impl Reconciler {
     /// Records why a subscription is not served, and logs a new reason once.
     fn refuse(&mut self, key: &Key, problem: &Problem) {
         let text = problem.to_string();
-        let first = (self.shared.target.world.wall(), String::new());
-        let (_, reason) = self.refusals.entry(key.clone()).or_insert(first);
-        if *reason != text {
+
+        // A new reason keeps the time of the first refusal.
+        let first = Failure { since: self.shared.target.world.wall(), cause: String::new() };
+        let failure = self.refusals.entry(key.clone()).or_insert(first);
+        if failure.cause != text {
             let (pubsub, topic) = key;
             tracing::error!(%pubsub, %topic, reason = %text, "not subscribed");
-            *reason = text;
+            failure.cause = text;
         }
     }
 
@@ -585,13 +633,19 @@ impl Reconciler {
     }
 
     /// Publishes the list of `wanted` subscriptions. Each that is not served gets its refusal as the reason, or else
-    /// `waiting`.
-    fn list(&self, wanted: &[Arc<Subscription>], waiting: &str) {
+    /// `default_reason`.
+    fn publish_list(&self, wanted: &[Arc<Subscription>], default_reason: &str) {
         let listed = wanted.iter().map(|subscription| {
             let key = subscription.key();
-            let refusal = self.refusals.get(&key).map_or(waiting, |(_, reason)| reason);
-            subscription.listed((!self.serving.contains_key(&key)).then_some(refusal))
+            if self.serving.contains_key(&key) {
+                return subscription.listed(None);
+            }
+            let reason = self.refusals.get(&key).map_or(default_reason, |failure| &failure.cause);
+            subscription.listed(Some(reason))
         });
+
+        // A gateway trusts the list while the flag is set. So the flag is cleared before an incomplete list is stored, and
+        // set only after a complete one is.
         let is_complete = self.is_list_complete();
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
         self.shared.listed.store(Arc::new(listed.collect()));
@@ -660,7 +714,9 @@ fn may_overlap(old: &PubsubComponent, new: &PubsubComponent) -> bool {
 /// app.
 async fn leave(served: ActiveSubscription, grace: Duration) -> Left {
     let waiting = served.leaving;
-    futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() }).0
+    let (left, ()) =
+        futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() });
+    left
 }
 
 /// Validates a subscription before the broker is called.
@@ -692,8 +748,8 @@ fn check(
             .advise("see subscriptionScopes, allowedTopics and protectedTopics of the component"));
     }
 
-    let http = !channel.target().protocol.is_grpc();
-    let context = Context::new(target, &component, subscription, http);
+    let is_http = !channel.target().protocol.is_grpc();
+    let context = Context::new(target, &component, subscription, is_http);
     let context = context
         .map_err(|error| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, error.to_string()))?;
     Ok((component, context))
@@ -706,7 +762,7 @@ fn refused(error: &SubscribeError) -> Refusal {
 }
 
 /// Waits for the next change of health; pending forever if health is not watched.
-async fn changed(health: &mut Option<watch::Receiver<Health>>) {
+async fn health_changed(health: &mut Option<watch::Receiver<Health>>) {
     let Some(verdict) = health else { return pending().await };
     if verdict.changed().await.is_err() {
         pending::<()>().await;

@@ -3,7 +3,7 @@
 //! Building the generated message first takes some thirty allocations, most of them for its extensions. A test holds the two together.
 
 use super::{event::Event, grpc_app::convert};
-use crate::envelope::EnvelopeError;
+use crate::envelope::{EnvelopeError, ExtensionValue};
 use bytes::Bytes;
 use prost::{
     Message,
@@ -43,13 +43,13 @@ pub(super) fn encode(event: &Event, pubsub: &str) -> Result<Bytes, EnvelopeError
     put(PATH, path.as_bytes(), &mut out);
 
     let mut extensions = Vec::with_capacity(EXTENSIONS_BYTES);
-    for (name, text) in envelope.extension_texts() {
-        match text {
-            Ok(text) => {
+    for (name, value) in envelope.extension_values() {
+        match value {
+            ExtensionValue::Text(text) => {
                 begin_entry(name, field_size(text.len()), &mut extensions);
                 put(VALUE_STRING, text.as_bytes(), &mut extensions);
             }
-            Err(json) => {
+            ExtensionValue::Json(json) => {
                 let Ok(value) = serde_json::from_str(json) else { continue };
                 let value = convert(value).encode_to_vec();
                 begin_entry(name, value.len(), &mut extensions);

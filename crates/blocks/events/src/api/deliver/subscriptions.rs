@@ -4,7 +4,7 @@
 //! overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
 
 use super::{
-    desired::{Desired, Progress, Refusals, Shared, Stage},
+    desired::{Desired, Failure, Progress, Refusals, Shared, Stage},
     open_streams::StreamRefused,
     reconciler::Reconciler,
     stream::{StreamOpening, begin_stream},
@@ -15,7 +15,7 @@ use super::{
 use crate::api::{PubsubComponent, readers::Store};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use outrigger_calls::Health;
-use outrigger_kernel::{Deadline, Wall, within};
+use outrigger_kernel::{Deadline, within};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resources as resources;
 use outrigger_schemas::Checker;
@@ -214,7 +214,7 @@ impl Subscriptions {
         self.shared.refusals.load_full()
     }
 
-    pub(crate) fn discovery_failure(&self) -> Option<Arc<(Wall, String)>> {
+    pub(crate) fn discovery_failure(&self) -> Option<Arc<Failure>> {
         self.shared.discovery_failure.load_full()
     }
 
