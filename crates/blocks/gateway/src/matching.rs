@@ -3,7 +3,7 @@
 use crate::{
     headers::{HeaderError, header_name},
     path::canonical,
-    rule::Rule,
+    rule::{Rule, RuleOrder},
 };
 use http::{HeaderMap, HeaderName, Method, header};
 use outrigger_calls::BadPath;
@@ -33,9 +33,32 @@ pub(crate) struct Entry {
     pub(crate) rule: Arc<Rule>,
     /// Its path is canonical, and a prefix has no slash at its end.
     pub(crate) spec: Match,
-    path: Option<Regex>,
-    headers: Vec<(HeaderName, Option<Regex>)>,
-    query: Vec<Option<Regex>>,
+    path_expression: Option<Regex>,
+    /// One for each header of `spec`, in the same order.
+    headers: Vec<HeaderCondition>,
+    /// One for each query parameter of `spec`, in the same order; `None` where the value is compared as text.
+    query_expressions: Vec<Option<Regex>>,
+}
+
+#[derive(Debug)]
+struct HeaderCondition {
+    name: HeaderName,
+    /// `None` if the value is compared as text.
+    expression: Option<Regex>,
+}
+
+/// What decides between entries of one host, the weightiest first. The least wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Precedence {
+    kind: PathMatch,
+    /// 0 for an expression, whose length says nothing about how much it matches.
+    path_length: Reverse<usize>,
+    is_grpc: Reverse<bool>,
+    has_method: Reverse<bool>,
+    header_count: Reverse<usize>,
+    query_count: Reverse<usize>,
+    rank: String,
+    order: RuleOrder,
 }
 
 /// Why a match cannot be compiled.
@@ -60,26 +83,31 @@ pub(crate) enum Mismatch<'a> {
 }
 
 /// An expression that must match all of a text.
-fn whole(expression: &str) -> Result<Regex, MatchError> {
+fn anchored(expression: &str) -> Result<Regex, MatchError> {
     // It is first compiled alone, since the group around it could make `a)(b` valid.
     Regex::new(expression)
         .and_then(|_| Regex::new(&format!("^(?:{expression})$")))
         .map_err(|error| MatchError::Expression { expression: expression.to_owned(), error })
 }
 
-fn expression(wanted: &ValueMatch) -> Result<Option<Regex>, MatchError> {
-    wanted.is_regex.then(|| whole(&wanted.value)).transpose()
+fn expression_of(wanted: &ValueMatch) -> Result<Option<Regex>, MatchError> {
+    if wanted.is_regex { anchored(&wanted.value).map(Some) } else { Ok(None) }
 }
 
+/// Whether `value` is as `wanted`, of which `expression` is the compiled form.
 fn fits(wanted: &ValueMatch, expression: Option<&Regex>, value: &str) -> bool {
-    expression.map_or(wanted.value == value, |expression| expression.is_match(value))
+    match expression {
+        Some(expression) => expression.is_match(value),
+        None => wanted.value == value,
+    }
 }
 
-/// The patterns that cover `host`, the most specific first.
+/// The patterns that cover `host`, the most specific first: for `a.example`, these are `a.example`, `.example` and the empty one.
 pub(crate) fn patterns(host: &str) -> impl Iterator<Item = &str> {
     let dots = host.bytes().enumerate().filter(|(_, byte)| *byte == b'.');
+    let wildcards = dots.map(|(at, _)| &host[at..]);
     let any_host = if host.is_empty() { None } else { Some("") };
-    std::iter::once(host).chain(dots.map(|(at, _)| &host[at..])).chain(any_host)
+    std::iter::once(host).chain(wildcards).chain(any_host)
 }
 
 /// Those [`patterns`] that may be among the `known` ones. Often no host is named at all, and then one look-up is enough.
@@ -97,50 +125,55 @@ pub(crate) fn pattern(hostname: &str) -> &str {
 
 impl Entry {
     pub(crate) fn new(rule: &Arc<Rule>, mut spec: Match) -> Result<Self, MatchError> {
-        let path = (spec.kind == PathMatch::Regex).then(|| whole(&spec.path)).transpose()?;
-        if path.is_none() {
+        let path_expression = if spec.kind == PathMatch::Regex {
+            Some(anchored(&spec.path)?)
+        } else {
             let canonical_path = canonical(&spec.path)
                 .map_err(|error| MatchError::Path { path: spec.path.clone(), error })?;
-            spec.path = if spec.kind == PathMatch::Prefix {
-                canonical_path.as_str().trim_end_matches('/')
-            } else {
-                canonical_path.as_str()
+            let mut path = canonical_path.as_str();
+            if spec.kind == PathMatch::Prefix {
+                path = path.trim_end_matches('/');
             }
-            .to_owned();
-        }
+            spec.path = path.to_owned();
+            None
+        };
 
-        let headers = spec
-            .headers
-            .iter()
-            .map(|wanted| Ok((header_name(&wanted.name)?, expression(wanted)?)))
-            .collect::<Result<_, MatchError>>()?;
-        let query = spec.query.iter().map(expression).collect::<Result<_, _>>()?;
-        Ok(Self { rule: Arc::clone(rule), spec, path, headers, query })
+        let mut headers = Vec::with_capacity(spec.headers.len());
+        for wanted in &spec.headers {
+            let name = header_name(&wanted.name)?;
+            headers.push(HeaderCondition { name, expression: expression_of(wanted)? });
+        }
+        let query_expressions = spec.query.iter().map(expression_of).collect::<Result<_, _>>()?;
+        Ok(Self { rule: Arc::clone(rule), spec, path_expression, headers, query_expressions })
     }
 
     /// Among the entries of one host, the least wins. Ties go to the rank and the name of the route, and then to the earlier rule.
     pub(crate) fn precedence(&self) -> impl Ord + use<> {
         let Match { kind, path, method, headers, query } = &self.spec;
-        let length = if *kind == PathMatch::Regex { 0 } else { path.len() };
-        (
-            *kind,
-            Reverse((length, self.rule.is_grpc, method.is_some(), headers.len(), query.len())),
-            self.rule.resolved.rank.clone(),
-            self.rule.order.clone(),
-        )
+        Precedence {
+            kind: *kind,
+            path_length: Reverse(if *kind == PathMatch::Regex { 0 } else { path.len() }),
+            is_grpc: Reverse(self.rule.is_grpc),
+            has_method: Reverse(method.is_some()),
+            header_count: Reverse(headers.len()),
+            query_count: Reverse(query.len()),
+            rank: self.rule.resolved.rank.clone(),
+            order: self.rule.order.clone(),
+        }
     }
 
     pub(crate) fn header_names(&self) -> impl Iterator<Item = &HeaderName> {
-        self.headers.iter().map(|(name, _)| name)
+        self.headers.iter().map(|condition| &condition.name)
     }
 
     /// The first condition that does not hold.
     pub(crate) fn mismatch(&self, asked: &RequestView<'_>) -> Option<Mismatch<'_>> {
         let Match { kind, path, method, .. } = &self.spec;
-        let has_path = match &self.path {
+        let has_path = match &self.path_expression {
             Some(expression) => expression.is_match(asked.path),
+            // A prefix ends with a segment: `/a` does not cover `/ab`.
             None => asked.path.strip_prefix(path).is_some_and(|rest| {
-                rest.is_empty() || *kind == PathMatch::Prefix && rest.starts_with('/')
+                rest.is_empty() || (*kind == PathMatch::Prefix && rest.starts_with('/'))
             }),
         };
         if !has_path {
@@ -153,7 +186,10 @@ impl Entry {
             return Some(Mismatch::Method);
         }
 
-        for (wanted, (name, expression)) in self.spec.headers.iter().zip(&self.headers) {
+        for (wanted, HeaderCondition { name, expression }) in
+            self.spec.headers.iter().zip(&self.headers)
+        {
+            // The lines of a repeated header mean the same as one list (RFC 9110, 5.3).
             let values: Vec<_> = asked
                 .headers
                 .get_all(name)
@@ -165,18 +201,18 @@ impl Entry {
             }
         }
 
-        let value = |name: &str| {
-            Query(asked.query).pairs().find(|(key, _)| key == name).map(|(_, value)| value)
-        };
-        let mut query = self.spec.query.iter().zip(&self.query);
-        let wrong = query.find(|(wanted, expression)| {
-            !value(&wanted.name).is_some_and(|text| fits(wanted, expression.as_ref(), &text))
-        });
-        wrong.map(|(wanted, _)| Mismatch::QueryParameter(&wanted.name))
+        for (wanted, expression) in self.spec.query.iter().zip(&self.query_expressions) {
+            // Of a repeated parameter, only the first counts.
+            let parameter = Query(asked.query).pairs().find(|(name, _)| *name == *wanted.name);
+            if !parameter.is_some_and(|(_, value)| fits(wanted, expression.as_ref(), &value)) {
+                return Some(Mismatch::QueryParameter(&wanted.name));
+            }
+        }
+        None
     }
 }
 
-/// The entries of one listener.
+/// The entries of one listener, by the [`pattern`] of their host.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts(pub(crate) HashMap<String, Paths>);
 
@@ -185,9 +221,11 @@ pub(crate) struct Hosts(pub(crate) HashMap<String, Paths>);
 pub(crate) struct Paths {
     /// In the order of their precedence.
     pub(crate) all: Vec<Arc<Entry>>,
+    /// This and the next two hold indexes into `all`, in ascending order.
     exact: HashMap<String, Vec<usize>>,
     expressions: Vec<usize>,
     prefixes: HashMap<String, Vec<usize>>,
+    /// In bytes. It bounds the look-ups for a path, however many segments a client gives it.
     longest_prefix: usize,
 }
 
@@ -205,18 +243,18 @@ impl Paths {
         self.longest_prefix = self.prefixes.keys().map(String::len).max().unwrap_or(0);
     }
 
+    /// The entries whose path may match, in the order of their precedence.
     fn candidates<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<Entry>> {
+        let exact = self.exact.get(path);
+
+        // The path up to the end of each of its segments, the longest first.
         let ends = (0..path.len().min(self.longest_prefix) + 1).rev();
-        let prefixes = ends
-            .filter(|end| path.as_bytes().get(*end).is_none_or(|next| *next == b'/'))
-            .filter_map(|end| self.prefixes.get(&path[..end]));
-        self.exact
-            .get(path)
-            .into_iter()
-            .chain([&self.expressions])
-            .chain(prefixes)
-            .flatten()
-            .map(|at| &self.all[*at])
+        let segment_ends =
+            ends.filter(|end| path.as_bytes().get(*end).is_none_or(|next| *next == b'/'));
+        let prefixes = segment_ends.filter_map(|end| self.prefixes.get(&path[..end]));
+
+        let index_lists = exact.into_iter().chain([&self.expressions]).chain(prefixes);
+        index_lists.flatten().map(|at| &self.all[*at])
     }
 }
 
@@ -234,6 +272,7 @@ impl Hosts {
                 }
             }
         }
+
         folded.0.values_mut().for_each(Paths::index);
         folded
     }
@@ -249,6 +288,7 @@ impl Hosts {
                 lines.iter().filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
             names.any(|listed| listed.trim().eq_ignore_ascii_case(name))
         };
+
         patterns(preflight.host)
             .filter_map(|pattern| self.0.get(pattern))
             .flat_map(move |paths| paths.candidates(preflight.path))
@@ -268,6 +308,7 @@ impl Hosts {
             .flat_map(|paths| paths.candidates(asked.path))
             .find(|entry| {
                 let mismatch = entry.mismatch(asked);
+                // An entry that fails for another reason would fail with any headers.
                 if matches!(mismatch, None | Some(Mismatch::Header(_))) {
                     for name in entry.header_names() {
                         if !looked_at.contains(name) {

@@ -4,7 +4,7 @@ use crate::{
     annotation::Resolved,
     matching::{Entry, Hosts, Paths, pattern, patterns_among},
     policy::Policy,
-    rule::{Composition, Named, Rule},
+    rule::{Composition, Named, Rule, RuleOrder},
     services::Services,
 };
 use outrigger_calls::HttpEndpoint;
@@ -262,8 +262,8 @@ impl Table {
             .map_err(|why| refused(&resource.origin, why))?;
 
         let mut entries = Vec::new();
-        for (at, spec) in route.rules.iter().enumerate() {
-            let order = (resource.head.name.clone(), at);
+        for (index, spec) in route.rules.iter().enumerate() {
+            let order = RuleOrder { route: resource.head.name.clone(), index };
             let options = resource.rule_options(spec);
             let rule = Rule::new(order, route.is_grpc, spec, options, &resolved, &self.named)
                 .map_err(|why| refused(&spec.origin, why))?;

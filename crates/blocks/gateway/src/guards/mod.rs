@@ -35,6 +35,22 @@ pub struct Bypass {
     pub path: String,
 }
 
+/// Where requests arrive.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place<'a> {
+    /// An index into the sites of the [`Audit`].
+    site: usize,
+    host_pattern: &'a str,
+}
+
+/// A request for a guarded path that reaches its backend through another rule.
+struct WayAround<'a> {
+    severity: Severity,
+    /// For messages.
+    path: String,
+    winner: &'a Entry,
+}
+
 /// The table and its documents, indexed.
 struct Audit<'a> {
     table: &'a Table,
@@ -45,10 +61,10 @@ struct Audit<'a> {
     /// The names of the `Gateway` documents of other gateways.
     other_gateways: BTreeSet<&'a str>,
     sites: Vec<&'a Site>,
-    /// The sites, by their indexes, and the host patterns at which each rule is served.
-    places_of_rule: BTreeMap<&'a Origin, BTreeSet<(usize, &'a str)>>,
-    /// The sites and host patterns through which each backend is reached.
-    ways_to_backend: BTreeMap<&'a str, BTreeSet<(usize, &'a str)>>,
+    /// Where each rule is served. One that no listener has is missing.
+    places_of_rule: BTreeMap<&'a Origin, BTreeSet<Place<'a>>>,
+    /// The places through which each backend is reached.
+    ways_to_backend: BTreeMap<&'a str, BTreeSet<Place<'a>>>,
     /// The backends and path prefixes of the open rules, by [`placement`].
     open_prefixes: BTreeMap<String, BTreeSet<(&'a str, &'a str)>>,
     /// The methods that open rules match on. `OPTIONS` is left out, since preflights carry no credentials.
@@ -66,12 +82,12 @@ impl Table {
         let mut issues = Vec::new();
         // The controller has dealt with `bypasses`, so that one team's mistake does not hold up the routes of all.
         for written in rules_of(own).filter(|written| !is_resolved(written.document)) {
-            issues.extend(
-                audit
-                    .lost_filter(written)
-                    .or_else(|| audit.unattached(written))
-                    .or_else(|| audit.bypass(written)),
-            );
+            // One issue for each rule, the most specific cause first.
+            let issue = audit
+                .lost_filter(written)
+                .or_else(|| audit.unattached(written))
+                .or_else(|| audit.bypass(written));
+            issues.extend(issue);
         }
         issues.extend(rules_of(others).filter_map(|written| audit.bypass(written)));
         issues
@@ -81,16 +97,19 @@ impl Table {
     #[must_use]
     pub fn bypasses(&self, own: &[&GatewayResource]) -> Vec<Bypass> {
         let audit = Audit::new(self, own, &[]);
-        let guarded = rules_of(own).filter(|written| audit.guard_of(*written).is_some());
-        let bypass = |written: Written<'_>| {
-            let (severity, path, winner) = audit.gravest_way_around(written)?;
-            (severity == Severity::Error).then(|| Bypass {
-                guarded: written.rule.origin.clone(),
-                open: winner.rule.spec.origin.clone(),
-                path,
-            })
-        };
-        guarded.filter_map(bypass).collect()
+        let mut bypasses = Vec::new();
+        for written in rules_of(own).filter(|written| audit.is_guarded(*written)) {
+            if let Some(way) = audit.gravest_way_around(written)
+                && way.severity == Severity::Error
+            {
+                bypasses.push(Bypass {
+                    guarded: written.rule.origin.clone(),
+                    open: way.winner.rule.spec.origin.clone(),
+                    path: way.path,
+                });
+            }
+        }
+        bypasses
     }
 }
 
@@ -119,18 +138,19 @@ impl<'a> Audit<'a> {
         };
 
         for (index, site) in audit.sites.iter().enumerate() {
-            for (host, paths) in &site.hosts.0 {
+            for (host_pattern, paths) in &site.hosts.0 {
+                let place = Place { site: index, host_pattern };
                 for rule in paths.all.iter().map(|entry| &entry.rule.spec) {
-                    audit.places_of_rule.entry(&rule.origin).or_default().insert((index, host));
+                    audit.places_of_rule.entry(&rule.origin).or_default().insert(place);
                     for backend in backends(rule) {
-                        audit.ways_to_backend.entry(backend).or_default().insert((index, host));
+                        audit.ways_to_backend.entry(backend).or_default().insert(place);
                     }
                 }
             }
         }
 
         for written in rules_of(&all) {
-            if audit.guard_of(written).is_none() {
+            if !audit.is_guarded(written) {
                 audit.add_open_rule(written);
             }
         }
@@ -139,21 +159,22 @@ impl<'a> Audit<'a> {
 
     fn add_open_rule(&mut self, written: Written<'a>) {
         let rule = written.rule;
-        for method in rule.matches.iter().filter_map(|one| one.method) {
+        for method in rule.matches.iter().filter_map(|condition| condition.method) {
             if method != http::Method::OPTIONS {
                 self.open_methods.insert(method);
             }
         }
 
         let replacement = rule.filters.path.as_ref().filter(|path| path.replaces_prefix);
-        for one in rule.matches.iter().filter(|one| one.kind == PathMatch::Prefix) {
-            let prefix = one.path.trim_end_matches('/');
+        for condition in rule.matches.iter().filter(|condition| condition.kind == PathMatch::Prefix)
+        {
+            let prefix = condition.path.trim_end_matches('/');
             for backend in backends(rule) {
                 self.open_prefixes.entry(placement(written)).or_default().insert((backend, prefix));
-                self.rewrites
-                    .entry(backend)
-                    .or_default()
-                    .extend(replacement.map(|to| (prefix, to.text.trim_end_matches('/'))));
+                if let Some(replacement) = replacement {
+                    let rewrite = (prefix, replacement.text.trim_end_matches('/'));
+                    self.rewrites.entry(backend).or_default().insert(rewrite);
+                }
             }
         }
     }
@@ -169,8 +190,12 @@ impl<'a> Audit<'a> {
         names
     }
 
-    /// The same for a message; `None` for an open rule.
-    fn guard_of(&self, written: Written<'_>) -> Option<String> {
+    fn is_guarded(&self, written: Written<'_>) -> bool {
+        !self.guards_of(written).is_empty()
+    }
+
+    /// The guards of a rule for a message; `None` for an open rule.
+    fn guards_in_words(&self, written: Written<'_>) -> Option<String> {
         self.guards_of(written).into_iter().reduce(|all, next| format!("{all} and {next}"))
     }
 
@@ -184,7 +209,8 @@ impl<'a> Audit<'a> {
 
         let used: BTreeSet<_> =
             self.rules.values().flat_map(|other| self.guards_of(*other)).collect();
-        let is_covered = rule.matches.iter().any(|one| self.is_below_open_rule(written, one));
+        let is_covered =
+            rule.matches.iter().any(|condition| self.is_below_open_rule(written, condition));
         let has_unused_policy = self
             .table
             .named
@@ -192,8 +218,15 @@ impl<'a> Audit<'a> {
             .iter()
             .any(|(name, policy)| policy.is_restricted && !used.contains(name.as_str()));
 
-        (has_unused_policy || is_covered).then(|| Issue {
-            severity: if has_unused_policy { Severity::Error } else { Severity::Warning },
+        let severity = if has_unused_policy {
+            Severity::Error
+        } else if is_covered {
+            Severity::Warning
+        } else {
+            return None;
+        };
+        Some(Issue {
+            severity,
             code: codes::NOT_IN_FORCE.id,
             origin: rule.origin.clone(),
             message: "the filters of this rule are empty, so no policy guards it".to_owned(),
@@ -202,14 +235,15 @@ impl<'a> Audit<'a> {
     }
 
     /// Whether an open rule with the same placement and backend has a prefix that covers more than this match.
-    fn is_below_open_rule(&self, written: Written<'_>, one: &Match) -> bool {
+    fn is_below_open_rule(&self, written: Written<'_>, condition: &Match) -> bool {
         let Some(open) = self.open_prefixes.get(&placement(written)) else { return false };
-        let path = one.path.trim_start_matches('^').trim_end_matches('/');
+        let path = condition.path.trim_start_matches('^').trim_end_matches('/');
         let is_open_up_to = |end: usize| {
             backends(written.rule).any(|backend| open.contains(&(backend, &path[..end])))
         };
+
         // An open rule has its own prefix among them.
-        let is_own_prefix_wider = self.guard_of(written).is_some() && is_part_of_its_prefix(one);
+        let is_own_prefix_wider = self.is_guarded(written) && is_part_of_its_prefix(condition);
         path.match_indices('/').any(|(end, _)| is_open_up_to(end))
             || (is_own_prefix_wider && is_open_up_to(path.len()))
     }
@@ -218,11 +252,12 @@ impl<'a> Audit<'a> {
         route.parents.iter().any(|parent| self.other_gateways.contains(&*parent.gateway))
     }
 
+    /// The issue of a guarded rule that no listener serves, unless it is meant for another gateway.
     fn unattached(
         &self,
         written @ Written { document, route, rule }: Written<'_>,
     ) -> Option<Issue> {
-        let policy = self.guard_of(written)?;
+        let policy = self.guards_in_words(written)?;
         if self.places_of_rule.contains_key(&rule.origin) || self.is_of_other_gateway(route) {
             return None;
         }
@@ -241,36 +276,36 @@ impl<'a> Audit<'a> {
     }
 
     /// The gravest way in which a request for a path of `guarded` reaches its backend through another rule.
-    fn gravest_way_around(&self, guarded: Written<'_>) -> Option<(Severity, String, &'a Entry)> {
+    fn gravest_way_around(&self, guarded: Written<'_>) -> Option<WayAround<'a>> {
         // A client chooses its headers and its query, so a match on those is routing and no guard.
         let matches = guarded
             .rule
             .matches
             .iter()
-            .filter(|one| one.headers.is_empty() && one.query.is_empty());
+            .filter(|condition| condition.headers.is_empty() && condition.query.is_empty());
+
         let mut found = Vec::new();
-        for one in matches {
+        for condition in matches {
             for backend in backends(guarded.rule) {
                 let rewrites = self.rewrites.get(backend).into_iter().flatten().copied();
-                for probe in Probe::all(guarded, one, rewrites, &self.open_methods) {
-                    for place @ (site, host) in
-                        self.ways_to_backend.get(backend).into_iter().flatten()
-                    {
-                        let Some(winner) = probe.winner(self.sites[*site], host) else { continue };
-                        found.extend(
-                            self.severity(&probe, winner, *place)
-                                .map(|severity| (severity, probe.shown(), winner)),
-                        );
+                for probe in Probe::all(guarded, condition, rewrites, &self.open_methods) {
+                    for &place in self.ways_to_backend.get(backend).into_iter().flatten() {
+                        if let Some(winner) =
+                            probe.winner(self.sites[place.site], place.host_pattern)
+                            && let Some(severity) = self.severity(&probe, winner, place)
+                        {
+                            found.push(WayAround { severity, path: probe.shown(), winner });
+                        }
                     }
                 }
             }
         }
-        found.into_iter().max_by_key(|(severity, ..)| *severity)
+        found.into_iter().max_by_key(|way| way.severity)
     }
 
     fn bypass(&self, guarded: Written<'_>) -> Option<Issue> {
-        let policy = self.guard_of(guarded)?;
-        let (severity, path, winner) = self.gravest_way_around(guarded)?;
+        let policy = self.guards_in_words(guarded)?;
+        let WayAround { severity, path, winner } = self.gravest_way_around(guarded)?;
         let other = &winner.rule;
         Some(Issue {
             severity,
@@ -287,19 +322,15 @@ impl<'a> Audit<'a> {
         })
     }
 
-    /// How grave it is that `winner` gets `probe` at this site and host; `None` if that is in order.
-    fn severity(
-        &self,
-        probe: &Probe<'_>,
-        winner: &Entry,
-        place: (usize, &str),
-    ) -> Option<Severity> {
+    /// How grave it is that `winner` gets `probe` at `place`; `None` if that is in order.
+    fn severity(&self, probe: &Probe<'_>, winner: &Entry, place: Place<'_>) -> Option<Severity> {
         let other = *self.rules.get(&winner.rule.spec.origin)?;
-        let of_other = self.guards_of(other);
-        let own = self.guards_of(probe.guarded);
-        if own.iter().all(|policy| of_other.contains(policy)) {
+        let other_guards = self.guards_of(other);
+        let own_guards = self.guards_of(probe.guarded);
+        if own_guards.iter().all(|policy| other_guards.contains(policy)) {
             return None;
         }
+
         let whereabouts = self.whereabouts(probe, other.route, place);
         if !probe.gets_past_guard(winner, whereabouts) {
             return None;
@@ -317,7 +348,9 @@ impl<'a> Audit<'a> {
 
         let is_plain = !has_rewrite
             && !probe.is_one_level_of(winner)
-            && of_other.iter().all(|policy| own.contains(policy) || admits_strangers(policy));
+            && other_guards
+                .iter()
+                .all(|policy| own_guards.contains(policy) || admits_strangers(policy));
         match whereabouts {
             Whereabouts::OtherGateway => None,
             Whereabouts::Here | Whereabouts::Astray if is_plain => {
@@ -331,17 +364,18 @@ impl<'a> Audit<'a> {
 
     fn whereabouts(
         &self,
-        &Probe { guarded, one, .. }: &Probe<'_>,
+        &Probe { guarded, condition, .. }: &Probe<'_>,
         winner: &Route,
-        place @ (own_site, _): (usize, &str),
+        place: Place<'_>,
     ) -> Whereabouts {
         // If an open rule is placed just as the guard is, that placement is no slip.
-        let is_placed_on_purpose = self.is_below_open_rule(guarded, one);
+        let is_placed_on_purpose = self.is_below_open_rule(guarded, condition);
         let Some(places) = self.places_of_rule.get(&guarded.rule.origin) else {
             let is_elsewhere = is_placed_on_purpose || self.is_for_other_gateway(guarded);
             return if is_elsewhere { Whereabouts::OtherGateway } else { Whereabouts::Astray };
         };
-        let shares_listener = places.iter().any(|(site, _)| *site == own_site);
+
+        let shares_listener = places.iter().any(|served_at| served_at.site == place.site);
         if places.contains(&place) {
             Whereabouts::Here
         } else if shares_listener && !is_placed_on_purpose && mean_same_hosts(guarded.route, winner)
@@ -359,14 +393,16 @@ impl<'a> Audit<'a> {
             .policy
             .as_ref()
             .is_some_and(|name| self.table.named.policies.contains_key(name));
-        self.is_of_other_gateway(route) || !document.head.scopes.is_empty() && !has_policy
+        self.is_of_other_gateway(route) || (!document.head.scopes.is_empty() && !has_policy)
     }
 }
 
 /// Whether two routes were meant for the same hosts: one has forgotten its host names, or mistyped one.
-fn mean_same_hosts(one: &Route, other: &Route) -> bool {
-    let is_alike = |name: &String| {
+fn mean_same_hosts(route: &Route, other: &Route) -> bool {
+    let is_mistyped = |name: &String| {
         !other.hostnames.contains(name) && other.hostnames.iter().any(|other| is_slip(name, other))
     };
-    one.hostnames.is_empty() || other.hostnames.is_empty() || one.hostnames.iter().any(is_alike)
+    route.hostnames.is_empty()
+        || other.hostnames.is_empty()
+        || route.hostnames.iter().any(is_mistyped)
 }

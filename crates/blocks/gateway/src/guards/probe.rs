@@ -31,7 +31,7 @@ pub(super) enum Whereabouts {
 pub(super) struct Probe<'a> {
     pub(super) guarded: Written<'a>,
     /// The match of that rule that it is made from.
-    pub(super) one: &'a Match,
+    pub(super) condition: &'a Match,
     method: Method,
     /// The path that the client sends.
     path: String,
@@ -42,9 +42,10 @@ pub(super) struct Probe<'a> {
 }
 
 /// The start that all paths of a match have, without a final slash.
-fn start_of(one: &Match) -> &str {
-    let is_special = |c| one.kind == PathMatch::Regex && r"\.[(*+?{|$".contains(c);
-    one.path
+fn start_of(condition: &Match) -> &str {
+    let is_special = |c| condition.kind == PathMatch::Regex && r"\.[(*+?{|$".contains(c);
+    condition
+        .path
         .trim_start_matches('^')
         .split(is_special)
         .next()
@@ -52,18 +53,18 @@ fn start_of(one: &Match) -> &str {
         .trim_end_matches('/')
 }
 
-fn expression_of(one: &Match) -> Option<Regex> {
-    Regex::new(&format!("^(?:{})$", one.path)).ok()
+fn expression_of(condition: &Match) -> Option<Regex> {
+    Regex::new(&format!("^(?:{})$", condition.path)).ok()
 }
 
-/// A path that `one` matches, if one can be guessed.
-fn sample_path(one: &Match) -> Option<String> {
-    let start = start_of(one);
-    match one.kind {
-        PathMatch::Exact => Some(one.path.clone()),
+/// A path that `condition` matches, if one can be guessed.
+fn sample_path(condition: &Match) -> Option<String> {
+    let start = start_of(condition);
+    match condition.kind {
+        PathMatch::Exact => Some(condition.path.clone()),
         PathMatch::Prefix => Some(format!("{start}{ANY_PATH}")),
         PathMatch::Regex => {
-            let expression = expression_of(one)?;
+            let expression = expression_of(condition)?;
             [ANY_PATH, "/1", ""]
                 .into_iter()
                 .map(|end| format!("{start}{end}"))
@@ -72,11 +73,11 @@ fn sample_path(one: &Match) -> Option<String> {
     }
 }
 
-/// What the backend of `rule` gets for `path`, which fits `one` of its matches.
-fn sent(rule: &Rule, one: &Match, path: &str) -> String {
+/// What the backend of `rule` gets for `path`, which fits `condition`, one of its matches.
+fn sent(rule: &Rule, condition: &Match, path: &str) -> String {
     match &rule.filters.path {
         Some(new) if new.replaces_prefix => {
-            path.replacen(start_of(one), new.text.trim_end_matches('/'), 1)
+            path.replacen(start_of(condition), new.text.trim_end_matches('/'), 1)
         }
         Some(new) => new.text.clone(),
         None => path.to_owned(),
@@ -84,24 +85,24 @@ fn sent(rule: &Rule, one: &Match, path: &str) -> String {
 }
 
 impl<'a> Probe<'a> {
-    /// The requests that could bring the backend a path that `one` guards: by the guard's own path, by the backend's path, and
+    /// The requests that could bring the backend a path that `condition` guards: by the guard's own path, by the backend's path, and
     /// through each of the `rewrites` of a prefix that open rules have.
     pub(super) fn all<'r>(
         guarded: Written<'a>,
-        one: &'a Match,
+        condition: &'a Match,
         rewrites: impl Iterator<Item = (&'r str, &'r str)>,
         open_methods: &BTreeSet<&str>,
     ) -> Vec<Self> {
-        let sample = sample_path(one);
+        let sample = sample_path(condition);
         let is_guess = sample.is_none();
-        let sample = sample.unwrap_or_else(|| format!("{}{ANY_PATH}", start_of(one)));
-        let target = sent(guarded.rule, one, &sample);
+        let sample = sample.unwrap_or_else(|| format!("{}{ANY_PATH}", start_of(condition)));
+        let target = sent(guarded.rule, condition, &sample);
         let mut paths = BTreeSet::from([sample, target.clone()]);
         paths.extend(
             rewrites.filter_map(|(from, to)| Some(format!("{from}{}", target.strip_prefix(to)?))),
         );
 
-        let methods: BTreeSet<&str> = match one.method {
+        let methods: BTreeSet<&str> = match condition.method {
             Some(method) => BTreeSet::from([method]),
             None if guarded.route.is_grpc => BTreeSet::from(USUAL_METHODS),
             None => open_methods.iter().copied().chain(USUAL_METHODS).collect(),
@@ -111,7 +112,7 @@ impl<'a> Probe<'a> {
             for method in methods.iter().filter_map(|method| method.parse::<Method>().ok()) {
                 probes.push(Self {
                     guarded,
-                    one,
+                    condition,
                     method,
                     path: path.clone(),
                     target: target.clone(),
@@ -124,7 +125,7 @@ impl<'a> Probe<'a> {
 
     /// Whether its method is tried only because an open rule names it.
     pub(super) fn has_extra_method(&self) -> bool {
-        self.one.method.is_none() && !USUAL_METHODS.contains(&self.method.as_str())
+        self.condition.method.is_none() && !USUAL_METHODS.contains(&self.method.as_str())
     }
 
     /// Its path for a message, without the part that is made up.
@@ -170,7 +171,7 @@ impl<'a> Probe<'a> {
         }
 
         // Both are starts of the target, so the shorter one is the wider.
-        let own_start = sent(own, self.one, start_of(self.one));
+        let own_start = sent(own, self.condition, start_of(self.condition));
         let other_start = sent(other, &winner.spec, start_of(&winner.spec));
         if other_start.len() < own_start.len() {
             return true;
@@ -179,12 +180,12 @@ impl<'a> Probe<'a> {
         // As with `POST /orders` guarded beside an open `/orders`.
         let takes_whole_prefix =
             winner.spec.kind == PathMatch::Prefix && winner.spec.method.is_none();
-        if other_start == own_start && takes_whole_prefix && is_part_of_its_prefix(self.one) {
+        if other_start == own_start && takes_whole_prefix && is_part_of_its_prefix(self.condition) {
             return whereabouts == Whereabouts::Astray;
         }
         let is_equal = other_start == own_start
-            && winner.spec.kind == self.one.kind
-            && winner.spec.method == self.one.method;
+            && winner.spec.kind == self.condition.kind
+            && winner.spec.method == self.condition.method;
         // An expression has precedence over every prefix.
         let overrules = winner.spec.kind == PathMatch::Regex && self.path.ends_with(ANY_PATH);
         at_same_host && (is_equal || overrules)
@@ -194,8 +195,8 @@ impl<'a> Probe<'a> {
     pub(super) fn is_one_level_of(&self, winner: &Entry) -> bool {
         let deeper = format!("{}{ANY_PATH}", self.path);
         winner.spec.kind == PathMatch::Regex
-            && self.one.kind == PathMatch::Prefix
-            && start_of(&winner.spec) == start_of(self.one)
+            && self.condition.kind == PathMatch::Prefix
+            && start_of(&winner.spec) == start_of(self.condition)
             && expression_of(&winner.spec).is_some_and(|expression| !expression.is_match(&deeper))
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn backends(rule: &Rule) -> impl Iterator<Item = &str> {
     rule.backends.iter().map(|backend| backend.name.trim_end_matches(".default"))
 }
 
-/// Whether `one` takes only some of the requests that a plain prefix with its path would take.
-pub(super) fn is_part_of_its_prefix(one: &Match) -> bool {
-    one.kind == PathMatch::Exact || one.method.is_some()
+/// Whether `condition` takes only some of the requests that a plain prefix with its path would take.
+pub(super) fn is_part_of_its_prefix(condition: &Match) -> bool {
+    condition.kind == PathMatch::Exact || condition.method.is_some()
 }

@@ -35,6 +35,7 @@ use outrigger_transcoding::Transcoder;
 use rate_limit::Limiter;
 use std::{ops::ControlFlow, path::PathBuf, sync::Arc};
 
+/// A `RoutePolicy`, compiled. All rules that name it share it, and with it the counts of its rate limit.
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub(crate) name: String,
@@ -42,23 +43,36 @@ pub(crate) struct Policy {
     pub(crate) options: PolicyOptions,
     /// Whether it keeps anybody out.
     pub(crate) is_restricted: bool,
+    /// The header for the id of a request.
     pub(crate) request_id: Option<HeaderName>,
+    /// Empty allows all. An address that is also denied is refused.
     allowed_addresses: Vec<Network>,
     denied_addresses: Vec<Network>,
     jwt: Option<Arc<Pipeline>>,
+    /// The header in which clients send their API key; `None` if keys are not accepted.
     key_header: Option<HeaderName>,
     external_auth: Option<ExternalAuth>,
+    /// The CEL condition that a request must meet. It sees the claims of the client, so it runs after the login.
     allow: Option<Arc<Pipeline>>,
     limiter: Option<Arc<Limiter>>,
     contract: Option<Arc<Contract>>,
     pub(crate) transcoder: Option<Arc<Transcoder>>,
 }
 
+/// The outcome of [`Policy::check_contract`] for a request that may go on.
+pub(crate) struct CheckedBody {
+    /// In place of the body that the check may have read.
+    pub(crate) body: Body,
+    /// How the request breaks a contract that is not enforced.
+    pub(crate) violation: Option<Refusal>,
+}
+
 fn networks(ranges: &[String]) -> Result<Vec<Network>, BadNetwork> {
     ranges.iter().map(|range| range.parse()).collect()
 }
 
-fn handler(
+/// A pipeline of the one middleware of this `kind`.
+fn middleware_of(
     kind: &str,
     settings: &[(&str, &str)],
     context: &MiddlewareContext,
@@ -73,6 +87,25 @@ fn handler(
     middleware::pipeline(vec![spec], context).map_err(|(_, why)| PolicyError::Middleware(why))
 }
 
+fn token_check(
+    Jwt { issuer, audience, jwks_url, require_expiry }: &Jwt,
+    options: &PolicyOptions,
+    context: &MiddlewareContext,
+) -> Result<Option<Arc<Pipeline>>, PolicyError> {
+    middleware_of(
+        "bearer",
+        &[
+            ("issuer", issuer),
+            ("audience", audience),
+            ("moreAudiences", &options.more_audiences.join("\n")),
+            ("cookie", options.token_cookie.as_deref().unwrap_or_default()),
+            ("jwksURL", jwks_url.as_deref().unwrap_or_default()),
+            ("requireExpiry", &require_expiry.to_string()),
+        ],
+        context,
+    )
+}
+
 /// The values of `WWW-Authenticate`, which every 401 needs (RFC 9110, 15.5.2).
 const WANTS_KEY: &str = "ApiKey";
 const WANTS_TOKEN: &str = "Bearer";
@@ -83,7 +116,7 @@ fn unauthorized(challenge: &str, detail: &str) -> Refusal {
     Refusal::new(&codes::CREDENTIALS, detail).header(header::WWW_AUTHENTICATE, challenge)
 }
 
-fn broken(Violation { status, place, message, allowed }: Violation) -> Refusal {
+fn contract_refusal(Violation { status, place, message, allowed }: Violation) -> Refusal {
     let refusal =
         Refusal { status, ..Refusal::new(&codes::CONTRACT, format!("{place}: {message}")) };
     let allowed: Vec<_> = allowed.iter().map(http::Method::as_str).collect();
@@ -100,26 +133,16 @@ impl Policy {
     ) -> Result<Arc<Self>, PolicyError> {
         let name = &document.head.name;
         let options = document.policy_options();
-        let has_same_tokens = |old: &&Arc<Self>| {
+
+        let checks_same_tokens = |old: &Self| {
             old.spec.jwt == spec.jwt
                 && old.options.more_audiences == options.more_audiences
                 && old.options.token_cookie == options.token_cookie
         };
-        let jwt = match (&spec.jwt, old.filter(has_same_tokens)) {
-            (_, Some(old)) => old.jwt.clone(),
-            (Some(Jwt { issuer, audience, jwks_url, require_expiry }), _) => handler(
-                "bearer",
-                &[
-                    ("issuer", issuer),
-                    ("audience", audience),
-                    ("moreAudiences", &options.more_audiences.join("\n")),
-                    ("cookie", options.token_cookie.as_deref().unwrap_or_default()),
-                    ("jwksURL", jwks_url.as_deref().unwrap_or_default()),
-                    ("requireExpiry", &require_expiry.to_string()),
-                ],
-                context,
-            )?,
-            (None, _) => None,
+        let jwt = match (old, &spec.jwt) {
+            (Some(old), _) if checks_same_tokens(old) => old.jwt.clone(),
+            (_, Some(jwt)) => token_check(jwt, &options, context)?,
+            (_, None) => None,
         };
 
         let limiter = match old {
@@ -133,24 +156,24 @@ impl Policy {
         let load_proto = if is_confined { Transcoder::load_confined } else { Transcoder::load };
 
         // Always read again: a file that the document refers to may have changed, which `spec` does not show.
-        let contract = spec
-            .openapi
-            .as_ref()
-            .map(|(file, _)| load_contract(&file.path).map(Arc::new).map_err(PolicyError::Contract))
-            .transpose()?;
+        let contract = match &spec.openapi {
+            Some((file, _)) => {
+                Some(Arc::new(load_contract(&file.path).map_err(PolicyError::Contract)?))
+            }
+            None => None,
+        };
+
+        let key_header = spec.api_key.as_deref().map(header_name).transpose()?;
+        let allow = match &spec.allow {
+            Some(condition) => middleware_of("cel", &[("rule", condition)], context)?,
+            None => None,
+        };
+        let transcoder = match &spec.proto {
+            Some(file) => Some(Arc::new(load_proto(&file.path).map_err(PolicyError::Proto)?)),
+            None => None,
+        };
+
         Ok(Arc::new(Self {
-            key_header: spec.api_key.as_deref().map(header_name).transpose()?,
-            allow: spec
-                .allow
-                .as_ref()
-                .map(|rule| handler("cel", &[("rule", rule)], context))
-                .transpose()?
-                .flatten(),
-            transcoder: spec
-                .proto
-                .as_ref()
-                .map(|file| load_proto(&file.path).map(Arc::new).map_err(PolicyError::Proto))
-                .transpose()?,
             name: name.clone(),
             is_restricted: document.restricts(),
             request_id: options.request_id.as_deref().map(header_name).transpose()?,
@@ -160,8 +183,11 @@ impl Policy {
             spec: spec.clone(),
             options,
             jwt,
+            key_header,
+            allow,
             limiter,
             contract,
+            transcoder,
         }))
     }
 
@@ -226,10 +252,10 @@ impl Policy {
         visitor: &mut Visitor,
     ) -> Result<ControlFlow<Reply>, Refusal> {
         let forbidden = || Refusal::new(&codes::FORBIDDEN, "the request is not allowed");
+
         let address = visitor.sender.address;
         let is_allowed =
             self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
-
         // A client that a proxy could not name may be any of the denied ones.
         let may_be_denied = address.is_unspecified() && !self.denied_addresses.is_empty();
         if !is_allowed || may_be_denied || Network::any_has(&self.denied_addresses, address) {
@@ -252,6 +278,8 @@ impl Policy {
             }
             allow.pass(&address.to_string(), head).await.map_err(|_| forbidden())?;
         }
+
+        // Last, since the limit may be by the identity that was found above.
         if let Some(limiter) = &self.limiter {
             limiter
                 .count(host, visitor.sender, visitor.identity(), self.options.is_limit_shared)
@@ -260,28 +288,28 @@ impl Policy {
         Ok(ControlFlow::Continue(()))
     }
 
+    /// The client by its API key, or else by its token. `None` if the policy asks for neither.
     async fn identify(
         &self,
         host: &Host,
         head: &mut Parts,
     ) -> Result<Option<Arc<Identity>>, Refusal> {
-        let header_value = self
-            .key_header
-            .as_ref()
-            .and_then(|name| Some((name, head.headers.get(name)?.as_bytes())));
-        if let Some((name, header_value)) = header_value {
-            let key = header_value.rsplit(|byte| *byte == b' ').next().unwrap_or_default();
+        if let Some(name) = &self.key_header
+            && let Some(value) = head.headers.get(name)
+        {
+            // The key may follow a scheme, as in `Authorization: Bearer KEY`.
+            let key = value.as_bytes().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
             let checked_key = Keys::of(host).map_or(KeyCheck::Unknown, |keys| keys.check(key));
             // A token in the same header is passed on.
             if name != header::AUTHORIZATION || matches!(checked_key, KeyCheck::Valid(_)) {
                 head.headers.remove(name);
             }
 
+            let may_have_token = self.options.token_cookie.is_some()
+                || (self.jwt.is_some() && head.headers.contains_key(header::AUTHORIZATION));
             match checked_key {
                 KeyCheck::Valid(identity) => return Ok(Some(identity)),
-                // The request may have a token instead.
-                _ if self.options.token_cookie.is_some()
-                    || self.jwt.is_some() && head.headers.contains_key(header::AUTHORIZATION) => {}
+                _ if may_have_token => {}
                 KeyCheck::Invalid => {
                     return Err(unauthorized(WANTS_KEY, "the API key is not valid"));
                 }
@@ -295,11 +323,11 @@ impl Policy {
         }
 
         let Some(jwt) = &self.jwt else {
-            return self.key_header.as_ref().map_or(Ok(None), |name| {
-                let detail = format!("the request has no API key in the header {name}");
-                Err(unauthorized(WANTS_KEY, &detail))
-            });
+            let Some(name) = &self.key_header else { return Ok(None) };
+            let detail = format!("the request has no API key in the header {name}");
+            return Err(unauthorized(WANTS_KEY, &detail));
         };
+        // Only the first would be checked, and the backend might read another.
         if head.headers.get_all(header::AUTHORIZATION).iter().count() > 1 {
             let detail = "the request has more than one Authorization header";
             return Err(unauthorized(WANTS_TOKEN, detail));
@@ -312,7 +340,8 @@ impl Policy {
             Err(fault) if fault.http() == StatusCode::UNAUTHORIZED => {
                 let has_token = head.headers.contains_key(header::AUTHORIZATION);
                 let challenge = if has_token { WANTS_OTHER_TOKEN } else { WANTS_TOKEN };
-                Err(unauthorized(challenge, fault.message().split(". ").next().unwrap_or_default()))
+                let first_sentence = fault.message().split(". ").next().unwrap_or_default();
+                Err(unauthorized(challenge, first_sentence))
             }
             Err(_) => {
                 Err(Refusal::new(&codes::UNAVAILABLE, "tokens cannot be checked at the moment"))
@@ -320,7 +349,7 @@ impl Policy {
         }
     }
 
-    /// Checks a request as the backend gets it. Returns its body, and the violation that is only to be reported.
+    /// Checks a request as the backend gets it.
     pub(crate) async fn check_contract(
         &self,
         host: &Host,
@@ -328,10 +357,11 @@ impl Policy {
         path: &CanonicalPath,
         mut content: Body,
         bytes_max: usize,
-    ) -> Result<(Body, Option<Refusal>), Refusal> {
+    ) -> Result<CheckedBody, Refusal> {
         let (Some(contract), Some((_, is_enforced))) = (&self.contract, &self.spec.openapi) else {
-            return Ok((content, None));
+            return Ok(CheckedBody { body: content, violation: None });
         };
+
         let checked =
             match contract.check(&head.method, path.as_str(), head.uri.query(), &head.headers) {
                 Ok(rule) if rule.needs_body() => {
@@ -342,9 +372,10 @@ impl Policy {
                 checked => checked.map(drop),
             };
 
-        match checked.map_err(broken) {
+        match checked.map_err(contract_refusal) {
+            Ok(()) => Ok(CheckedBody { body: content, violation: None }),
             Err(refusal) if *is_enforced => Err(refusal),
-            checked => Ok((content, checked.err())),
+            Err(refusal) => Ok(CheckedBody { body: content, violation: Some(refusal) }),
         }
     }
 }

@@ -22,15 +22,26 @@ use outrigger_transcoding::Transcoder;
 use session::Session;
 use std::{collections::BTreeMap, sync::Arc};
 
+/// Where a rule is written. Of rules with equal matches and ranks, the least wins.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RuleOrder {
+    /// The name of its route.
+    pub(crate) route: String,
+    /// Its place among the rules of that route.
+    pub(crate) index: usize,
+}
+
+/// A rule of a route. The entries of all its matches share it.
 #[derive(Debug)]
 pub(crate) struct Rule {
     /// The name of its route, and its own if it has one. Counts and traces have it.
     pub(crate) name: Arc<str>,
-    /// The name of its route, and its place in that.
-    pub(crate) order: (String, usize),
+    pub(crate) order: RuleOrder,
     pub(crate) is_grpc: bool,
     pub(crate) spec: spec::Rule,
+    /// Applied before the changes of the chosen backend.
     pub(crate) request: HeaderChanges,
+    /// Applied after the changes of the chosen backend, and to refusals too.
     pub(crate) response: HeaderChanges,
     pub(crate) cors: Option<Cors>,
     /// A request must pass all, in this order.
@@ -73,35 +84,37 @@ pub(crate) enum RuleError {
     Header(#[from] HeaderError),
 }
 
-fn find<T>(
+fn look_up<T>(
     by_name: &BTreeMap<String, Arc<T>>,
     kind: &'static str,
     name: &str,
 ) -> Result<Arc<T>, RuleError> {
-    by_name.get(name).cloned().ok_or_else(|| {
-        match nearest(name, by_name.keys().map(String::as_str)) {
-            Some(near) => {
-                RuleError::Misspelt { kind, name: name.to_owned(), near: near.to_owned() }
-            }
-            None => RuleError::Unknown { kind, name: name.to_owned() },
-        }
+    if let Some(found) = by_name.get(name) {
+        return Ok(Arc::clone(found));
+    }
+    Err(match nearest(name, by_name.keys().map(String::as_str)) {
+        Some(near) => RuleError::Misspelt { kind, name: name.to_owned(), near: near.to_owned() },
+        None => RuleError::Unknown { kind, name: name.to_owned() },
     })
 }
 
 impl Named {
+    /// The policies with these `names`, if they can follow each other in this order.
     fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, RuleError> {
         let policies = names
             .iter()
-            .map(|name| find(&self.policies, "RoutePolicy", name))
+            .map(|name| look_up(&self.policies, "RoutePolicy", name))
             .collect::<Result<Vec<_>, _>>()?;
-        let mut before_login = policies
-            .iter()
-            .take_while(|policy| !self.has_client_certificates && !policy.has_login());
-        if let Some(policy) = before_login
-            .find(|policy| policy.spec.rate_limit.is_some_and(|limit| limit.is_by_subject))
-        {
-            return Err(RuleError::SubjectWithoutLogin { policy: policy.name.clone() });
+
+        // A certificate names the client before any policy runs.
+        let mut is_client_known = self.has_client_certificates;
+        for policy in &policies {
+            is_client_known |= policy.has_login();
+            if !is_client_known && policy.spec.rate_limit.is_some_and(|limit| limit.is_by_subject) {
+                return Err(RuleError::SubjectWithoutLogin { policy: policy.name.clone() });
+            }
         }
+
         if policies.iter().filter(|policy| policy.transcoder.is_some()).count() > 1 {
             return Err(RuleError::SecondTranscoder);
         }
@@ -115,11 +128,38 @@ impl Named {
         }
         Ok(policies)
     }
+
+    /// Compiles a backend of a rule that makes `rule_changes` to the headers of its requests.
+    fn backend(
+        &self,
+        backend: &spec::Backend,
+        rule_changes: &spec::HeaderChanges,
+    ) -> Result<Backend, RuleError> {
+        let changes = [rule_changes, &backend.filters.request];
+        let is_changed = changes.iter().any(|change| **change != spec::HeaderChanges::default());
+        let variant =
+            is_changed.then(|| outrigger_resilience::sticky_key(format!("{changes:?}").as_bytes()));
+
+        let composition = if backend.is_composition {
+            Some(look_up(&self.compositions, "Composition", &backend.name)?)
+        } else {
+            None
+        };
+        Ok(Backend {
+            name: backend.name.clone(),
+            weight: backend.weight.into(),
+            head_limit: HeadLimit::default(),
+            variant,
+            composition,
+            request: HeaderChanges::new(&backend.filters.request)?,
+            response: HeaderChanges::new(&backend.filters.response)?,
+        })
+    }
 }
 
 impl Rule {
     pub(crate) fn new(
-        order: (String, usize),
+        order: RuleOrder,
         is_grpc: bool,
         spec: &spec::Rule,
         options: spec::RuleOptions,
@@ -127,36 +167,19 @@ impl Rule {
         named: &Named,
     ) -> Result<Self, RuleError> {
         let filters = &spec.filters;
-        for path in filters.redirect.iter().flat_map(|redirect| &redirect.path).chain(&filters.path)
-        {
+        let redirect_paths = filters.redirect.iter().flat_map(|redirect| &redirect.path);
+        for path in redirect_paths.chain(&filters.path) {
             canonical(&path.text)
                 .map_err(|error| RuleError::Replacement { path: path.text.clone(), error })?;
         }
 
-        let backend = |backend: &spec::Backend| {
-            let changes = [&filters.request, &backend.filters.request];
-            let is_changed =
-                changes.iter().any(|change| **change != spec::HeaderChanges::default());
-            Ok(Backend {
-                name: backend.name.clone(),
-                weight: backend.weight.into(),
-                head_limit: HeadLimit::default(),
-                variant: is_changed
-                    .then(|| outrigger_resilience::sticky_key(format!("{changes:?}").as_bytes())),
-                composition: backend
-                    .is_composition
-                    .then(|| find(&named.compositions, "Composition", &backend.name))
-                    .transpose()?,
-                request: HeaderChanges::new(&backend.filters.request)?,
-                response: HeaderChanges::new(&backend.filters.response)?,
-            })
-        };
-
-        let (route, _) = &order;
+        let route = &order.route;
         let name = match &spec.name {
             Some(rule) => format!("{route}/{rule}"),
             None => route.clone(),
         };
+        let backends = spec.backends.iter().map(|backend| named.backend(backend, &filters.request));
+
         Ok(Self {
             name: name.into(),
             is_grpc,
@@ -165,13 +188,12 @@ impl Rule {
             cors: filters.cors.as_ref().map(Cors::new).transpose()?,
             policies: named.policies_of_rule(&options.policies)?,
             mirrors: options.mirrors,
-            session: spec
-                .session
-                .as_ref()
-                .map(|session| Session::new(session, route, spec))
-                .transpose()?,
+            session: match &spec.session {
+                Some(session) => Some(Session::new(session, route, spec)?),
+                None => None,
+            },
             order,
-            backends: spec.backends.iter().map(backend).collect::<Result<_, RuleError>>()?,
+            backends: backends.collect::<Result<_, RuleError>>()?,
             spec: spec.clone(),
             resolved: Arc::clone(resolved),
             metrics: RuleMetrics::default(),
@@ -195,11 +217,9 @@ impl Rule {
 
     /// The same by its policies alone.
     pub(crate) fn own_body_bytes_max(&self) -> Option<usize> {
-        self.policies
-            .iter()
-            .filter_map(|policy| policy.options.max_body_bytes)
-            .min()
-            .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+        let strictest =
+            self.policies.iter().filter_map(|policy| policy.options.max_body_bytes).min()?;
+        Some(usize::try_from(strictest).unwrap_or(usize::MAX))
     }
 
     /// A backend, by the weights.

@@ -298,12 +298,12 @@ impl<'a> Exchange<'a> {
 
         let mut body = std::mem::take(body);
         for policy in rule.policies.iter().filter(|policy| policy.spec.openapi.is_some()) {
-            let (checked, violation) =
+            let checked =
                 Box::pin(policy.check_contract(self.host, head, path, body, bytes_max)).await?;
-            if let Some(violation) = violation {
+            if let Some(violation) = checked.violation {
                 metrics::violation(self.host, &rule.name, &violation.detail);
             }
-            body = checked;
+            body = checked.body;
         }
         Ok(body)
     }
