@@ -227,6 +227,8 @@ impl Entry {
         if self.stamp == 0 || self.original_revision != 0 {
             return self.encode_raw(out);
         }
+
+        // Protocol buffers leave empty fields out.
         for (field, bytes) in [(DATA, &self.data[..]), (CONTENT_TYPE, self.content_type.as_bytes())]
         {
             if !bytes.is_empty() {
@@ -241,33 +243,45 @@ impl Entry {
 
     /// The same as `ENTRIES.decode`, and several times cheaper for what a save writes.
     pub(crate) fn from_stored(mut stored: Bytes) -> Result<Self, Corrupt> {
-        let Some((data, content_type, stamp)) = usual_fields(&stored) else {
+        let Some(UsualFields { data, content_type, stamp }) = usual_fields(&stored) else {
             return ENTRIES.decode(stored);
         };
         let content_type = content_type.to_owned();
+
+        // Narrowed in place: a slice would change the reference count of the buffer twice.
         stored.truncate(data.end);
         stored.advance(data.start);
         Ok(Self { data: stored, content_type, stamp, original_revision: 0 })
     }
 }
 
-/// The place of the data, the content type and the stamp of an [`Entry`] that has just these fields, in this order. The content type
-/// may be missing.
-fn usual_fields(stored: &[u8]) -> Option<(Range<usize>, &str, u64)> {
+/// The fields that a save writes to an [`Entry`].
+struct UsualFields<'a> {
+    /// Where the data is in the stored bytes.
+    data: Range<usize>,
+    content_type: &'a str,
+    stamp: u64,
+}
+
+/// `None` unless the entry has just these fields, in this order. The content type may be missing.
+fn usual_fields(stored: &[u8]) -> Option<UsualFields<'_>> {
     let mut rest = stored.strip_prefix(&[DATA])?;
-    let length = prost::decode_length_delimiter(&mut rest).ok()?;
-    let start = stored.len() - rest.len();
-    let (content_type, rest) = match rest.get(length..)? {
+    let data_length = prost::decode_length_delimiter(&mut rest).ok()?;
+    let data_start = stored.len() - rest.len();
+
+    // A length below 0x80 takes one byte. A longer content type is left to the general decoder.
+    let (content_type, rest) = match rest.get(data_length..)? {
         [CONTENT_TYPE, length @ ..0x80, rest @ ..] => {
             rest.split_at_checked(usize::from(*length))?
         }
         rest => (&[][..], rest),
     };
     let stamp = u64::from_le_bytes(rest.strip_prefix(&[STAMP])?.try_into().ok()?);
+
     // Comparing with the usual type is cheaper than validating it.
     let is_json = content_type == JSON.as_bytes();
     let content_type = if is_json { JSON } else { str::from_utf8(content_type).ok()? };
-    Some((start..start + length, content_type, stamp))
+    Some(UsualFields { data: data_start..data_start + data_length, content_type, stamp })
 }
 
 /// What the runtimes of an app have recorded about their components.

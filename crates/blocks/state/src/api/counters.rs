@@ -5,6 +5,7 @@ use super::{
     additions::Increment,
     answers::AtRevision,
     fences::refuse_fences,
+    heat::Access,
     operation::{find, read_class},
 };
 use crate::{Tally, codes};
@@ -100,7 +101,7 @@ async fn add(
     store.join_session(&x.parts.headers);
     let Addition { add, inbox_id } = request.json().await?;
     let physical = store.physical(&key)?;
-    store.count_uses([&*physical].into_iter(), true);
+    store.count_uses([&*physical].into_iter(), Access::Write);
     if store.space().is_none() {
         refuse_fences(x, store.name())?;
     }
@@ -139,7 +140,7 @@ async fn get(
     let mut store = find(x.host, x.trace, &store)?;
     store.join_session(&x.parts.headers);
     let physical = store.physical(&key)?;
-    store.count_uses([&*physical].into_iter(), false);
+    store.count_uses([&*physical].into_iter(), Access::Read);
 
     let StateComponent { name, encryption, .. } = &*store.component;
     let sum = |_| async {

@@ -5,6 +5,13 @@ use outrigger_kernel::Mono;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc};
 
+/// How a key is used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 /// The hottest keys of each store of an app.
 #[derive(Default)]
 pub(crate) struct Heat(Mutex<BTreeMap<Arc<str>, HotKeys>>);
@@ -15,7 +22,7 @@ impl Heat {
         &self,
         store: &Arc<str>,
         keys: impl Iterator<Item = &'k str>,
-        is_write: bool,
+        access: Access,
         now: Mono,
     ) {
         let Some(mut all) = self.0.try_lock() else { return };
@@ -24,6 +31,7 @@ impl Heat {
             Some(hot) => hot,
             None => all.entry(Arc::clone(store)).or_default(),
         };
+        let is_write = access == Access::Write;
         keys.for_each(|key| hot.count(key, is_write, now));
     }
 

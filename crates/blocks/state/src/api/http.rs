@@ -5,7 +5,9 @@ use super::{
     messages::{
         BulkGet, DeleteQuery, ListQuery, ReadQuery, StateItem, TransactionBody, TransactionStep,
     },
-    operation::{self, DELETE, SAVE, StateStore, WriteOptions, check_consistency, find},
+    operation::{
+        self, DELETE, JoinedCondition, SAVE, StateStore, WriteOptions, check_consistency, find,
+    },
     outbox::{Joined, Transaction},
     search::{STEP_MAX, Search},
 };
@@ -212,7 +214,8 @@ pub async fn transact_with(
         );
         return Err(Fault::new(&codes::STATE_UNSUPPORTED, message));
     }
-    store.joined = Some((joined.space, joined.unchanged.0, joined.unchanged.1));
+    let (key, revision) = joined.unchanged;
+    store.joined = Some(JoinedCondition { space: joined.space, key, revision });
 
     store.pass_metadata(&metadata);
     let mut changes = of_steps(&store, parse_list(operations.as_bytes())?, x.content(), &metadata)?;

@@ -12,10 +12,11 @@ use super::{
     cached::components_of,
     component::{Outbox, StateComponent},
     fences::{MetadataFences, header_fences, without_prefix},
+    heat::Access,
     metadata::size,
     pending::{Marks, Pending},
     per_app::PerApp,
-    telemetry,
+    telemetry::{self, Finished},
 };
 use crate::{
     AnyStore, ApplyError, CONTEXT, Change, Concurrency, Consistency, Delete, EncryptionMark,
@@ -65,8 +66,7 @@ pub(super) struct StateStore<'a> {
     /// The store's record that it is encrypted, if the request may need it.
     pub(super) mark: Option<Arc<EncryptionMark>>,
     pub(super) fences: MetadataFences,
-    /// The condition of another block whose writes join the commit, and the key space as that block commits to it.
-    pub(super) joined: Option<(Space, Bytes, Option<u64>)>,
+    pub(super) joined: Option<JoinedCondition>,
     /// What its keys begin with, if not with the prefix of the component.
     pub(super) scope: Option<String>,
     /// The oldest revision that a read accepts; `None` for the newest.
@@ -75,8 +75,7 @@ pub(super) struct StateStore<'a> {
     pub(super) revision: AtomicU64,
     /// The consistency that a read asks for.
     consistency: Consistency,
-    /// Whether the request has a context, if the store has sites.
-    session: Option<bool>,
+    session: Session,
     /// The store with the request's metadata, if it takes metadata.
     for_request: Option<AnyStore>,
     /// The size of the request's metadata.
@@ -86,6 +85,25 @@ pub(super) struct StateStore<'a> {
     pub(super) pending: Pending,
     /// The request's idempotency key, if its commit is to store it.
     receipt: OnceLock<Receipt>,
+}
+
+/// The condition of another block whose writes join the commit.
+pub(super) struct JoinedCondition {
+    /// The key space as that block commits to it.
+    pub(super) space: Space,
+    pub(super) key: Bytes,
+    /// The revision that the key must have; `None` if it must be absent.
+    pub(super) revision: Option<u64>,
+}
+
+/// Whether a request is in a session of a store that has sites.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Session {
+    /// The store has no sites, or the request has not joined a session.
+    NotJoined,
+    WithoutContext,
+    /// The request names what it has seen, so no cache can answer it.
+    WithContext,
 }
 
 /// The options of a change, besides key and value.
@@ -134,10 +152,11 @@ pub(super) fn find<'a>(
         host.metrics.observe(&Observation::refused(EdgeKind::State, ("", name), &fault));
         fault.with("appID", &*host.app_id)
     })?;
-    let mark = all.of::<EncryptionMark>().get(&*component.name);
 
     // A cache needs the mark for its flushes in any case.
+    let mark = all.of::<EncryptionMark>().get(&*component.name);
     let mark = mark.filter(|mark| cached.is_some() || !mark.allows_writes()).cloned();
+
     let mut store = StateStore {
         host,
         trace,
@@ -151,7 +170,7 @@ pub(super) fn find<'a>(
         oldest: None,
         revision: AtomicU64::new(0),
         consistency: Consistency::Unspecified,
-        session: None,
+        session: Session::NotJoined,
         for_request: None,
         request_bytes: 0,
         passed_bytes: AtomicUsize::new(0),
@@ -189,6 +208,24 @@ pub(super) fn is_upsert(operation: &str) -> Result<bool, Fault> {
 /// Parsed once, since every read looks for it.
 static REVISION: HeaderName = HeaderName::from_static(names::REVISION);
 
+/// The revision that a request says it has seen.
+fn seen_revision(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
+    let Some(value) = headers.get(&REVISION) else { return Ok(None) };
+    if value.is_empty() {
+        return Ok(None);
+    }
+
+    if let Ok(text) = value.to_str()
+        && let Ok(revision) = text.trim().parse()
+    {
+        return Ok(Some(revision));
+    }
+    Err(malformed(&format!(
+        "{} must be the revision number from an earlier response",
+        names::REVISION
+    )))
+}
+
 impl StateStore<'_> {
     pub(super) fn host(&self) -> &Host {
         self.host
@@ -201,17 +238,9 @@ impl StateStore<'_> {
         headers: &HeaderMap,
     ) -> Result<(), Fault> {
         let consistency = check_consistency(consistency)?;
-        let seen = headers.get(&REVISION).filter(|value| !value.is_empty()).map(|value| {
-            let revision = value.to_str().ok().and_then(|text| text.trim().parse().ok());
-            revision.ok_or_else(|| {
-                malformed(&format!(
-                    "{} must be the revision number from an earlier response",
-                    names::REVISION
-                ))
-            })
-        });
+        let seen = seen_revision(headers)?;
 
-        self.oldest = match (consistency, seen.transpose()?) {
+        self.oldest = match (consistency, seen) {
             (Consistency::Strong, _) => None,
             (Consistency::Eventual, None) => Some(0),
             (_, seen) => seen,
@@ -227,12 +256,13 @@ impl StateStore<'_> {
         let context = headers.get(CONTEXT).map_or(&b""[..], |value| value.as_bytes());
         let Some(store) = store.for_session(&String::from_utf8_lossy(context)) else { return };
         self.for_request = Some(AnyStore::External(store));
-        self.session = Some(!context.is_empty());
+        self.session =
+            if context.is_empty() { Session::WithoutContext } else { Session::WithContext };
     }
 
     /// Waits for the request's context, and notes the store's, for work that passes the request's store by.
     pub(super) async fn renew_session(&self) -> Result<(), Fault> {
-        if self.session.is_some() {
+        if self.session != Session::NotJoined {
             self.read(Ok(self.store().read(&[], None).await), &codes::STATE_GET, "read")?;
         }
         Ok(())
@@ -249,10 +279,12 @@ impl StateStore<'_> {
     /// Passes the metadata of a read or a transaction, and the consistency set before, to a store that takes them.
     pub(super) fn pass_metadata(&mut self, metadata: &BTreeMap<String, String>) {
         self.pending.choose(metadata);
+
         // A pending write keeps no metadata.
-        let (AnyStore::External(store), false) = (&self.component.store, self.writes_back()) else {
+        if self.writes_back() {
             return;
-        };
+        }
+        let AnyStore::External(store) = &self.component.store else { return };
         let Some(store) = store.for_request(metadata, self.consistency) else { return };
         self.for_request = Some(AnyStore::External(store));
         self.request_bytes = size(metadata);
@@ -291,8 +323,8 @@ impl StateStore<'_> {
     }
 
     /// Counts a use of each of these physical keys, for the list of the hottest.
-    pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, is_write: bool) {
-        self.per_app.heat.count_uses(&self.component.name, keys, is_write, self.host.world.mono());
+    pub(super) fn count_uses<'k>(&self, keys: impl Iterator<Item = &'k str>, access: Access) {
+        self.per_app.heat.count_uses(&self.component.name, keys, access, self.host.world.mono());
     }
 
     /// The hottest physical keys, each with its reads and writes.
@@ -312,7 +344,7 @@ impl StateStore<'_> {
     /// Whether a read must not be answered by a cache.
     pub(super) fn needs_fresh_values(&self) -> bool {
         self.consistency == Consistency::Strong
-            || self.session == Some(true)
+            || self.session == Session::WithContext
             || self.oldest > Some(0)
             || self.request_bytes > 0
             || self.pending.yields()
@@ -324,11 +356,12 @@ impl StateStore<'_> {
 
     /// Whether the store itself, or the subscribers of its outbox, get the metadata of a change.
     pub(super) fn passes_metadata_on(&self) -> bool {
-        self.outbox().is_some() || (self.for_request.is_some() && self.session.is_none())
+        self.outbox().is_some()
+            || (self.for_request.is_some() && self.session == Session::NotJoined)
     }
 
-    /// The metadata of a change if the store takes it, else none.
-    fn passed(
+    /// Notes what the metadata of a change asks of the runtime. Returns it if the store takes it, and else none.
+    fn metadata_for_store(
         &self,
         metadata: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Fault> {
@@ -337,10 +370,12 @@ impl StateStore<'_> {
         }
         self.pending.choose(&metadata);
         self.note_fences(&metadata)?;
+
         if self.for_request.is_none() {
             return Ok(BTreeMap::new());
         }
-        self.count_metadata(size(&metadata)).map(|()| metadata)
+        self.count_metadata(size(&metadata))?;
+        Ok(metadata)
     }
 
     fn count_metadata(&self, bytes: usize) -> Result<(), Fault> {
@@ -355,7 +390,8 @@ impl StateStore<'_> {
 
     /// The revision that was read or written, if the store has revisions.
     pub(super) fn revision(&self) -> Option<u64> {
-        Some(self.revision.load(Ordering::Relaxed)).filter(|revision| *revision > 0)
+        let revision = self.revision.load(Ordering::Relaxed);
+        (revision > 0).then_some(revision)
     }
 
     /// The store's outbox, if it has one.
@@ -391,10 +427,11 @@ impl StateStore<'_> {
             self.per_app.heat.count_uses(
                 &self.component.name,
                 iter::once(&*physical),
-                false,
+                Access::Read,
                 started,
             );
             let found = store.read_one(&physical, self.oldest).await;
+
             // The first mark may have been made during the read, and the value be that of its saga. Then the layers read again.
             if !self.pending.matters(self.marks()) {
                 return match self.end_direct_read(key, started, found) {
@@ -403,6 +440,7 @@ impl StateStore<'_> {
                 };
             }
         }
+
         // Boxed, so that the future of a direct read is small.
         Box::pin(self.get_through(STACK, physical, key, deadline)).await
     }
@@ -433,7 +471,7 @@ impl StateStore<'_> {
         key: &str,
         deadline: Deadline,
     ) -> Result<Option<Item>, Fault> {
-        self.count_uses(iter::once(&*physical), false);
+        self.count_uses(iter::once(&*physical), Access::Read);
         let read = Read { keys: &[physical], single: Some(key), deadline };
         layers.read(self, read).await?.pop().unwrap_or(Ok(None))
     }
@@ -447,7 +485,7 @@ impl StateStore<'_> {
     ) -> Result<Vec<Result<Option<Item>, Fault>>, Fault> {
         self.count_metadata(self.request_bytes.saturating_mul(keys.len()))?;
         let physical = keys.iter().map(|key| self.physical(key)).collect::<Result<Vec<_>, _>>()?;
-        self.count_uses(physical.iter().map(String::as_str), false);
+        self.count_uses(physical.iter().map(String::as_str), Access::Read);
         STACK.read(self, Read { keys: &physical, single: None, deadline }).await
     }
 
@@ -469,7 +507,7 @@ impl StateStore<'_> {
                 .map_or(Ttl::Never, Ttl::After),
         };
 
-        let metadata = self.passed(metadata)?;
+        let metadata = self.metadata_for_store(metadata)?;
         let key = self.physical(key)?;
         let (etag, concurrency) = condition(etag, concurrency);
         Ok(Change::Set(Set {
@@ -487,7 +525,7 @@ impl StateStore<'_> {
     /// The change that removes a key.
     pub(super) fn delete(&self, key: &str, write_options: WriteOptions) -> Result<Change, Fault> {
         let WriteOptions { etag, concurrency, consistency, metadata } = write_options;
-        let metadata = self.passed(metadata)?;
+        let metadata = self.metadata_for_store(metadata)?;
         let key = self.physical(key)?;
         let (etag, concurrency) = condition(etag, concurrency);
         Ok(Change::Delete(Delete { key, etag, concurrency, consistency, metadata }))
@@ -513,13 +551,14 @@ impl StateStore<'_> {
         also: Vec<Write>,
         deadline: Deadline,
     ) -> Result<(), Fault> {
-        self.count_uses(changes.iter().map(Change::key), true);
+        self.count_uses(changes.iter().map(Change::key), Access::Write);
         self.fences.add_to(&mut fences);
         if changes.is_empty() && also.is_empty() {
             return Ok(());
         }
         self.check_support(&changes)?;
-        let unchanged = self.joined.clone().map(|(_, key, revision)| (key, revision));
+
+        let unchanged = self.joined.as_ref().map(|joined| (joined.key.clone(), joined.revision));
         let guard = Guard { receipt: self.receipt.get().cloned(), absent: Vec::new(), unchanged };
         let Some(store) = self.direct_for_write() else {
             let mut commit = Commit { kind, changes, fences, guard, also, deadline };
@@ -590,10 +629,11 @@ impl StateStore<'_> {
         F: Future<Output = Result<T, E>>,
     {
         let Self { host, component, .. } = self;
-        let (policy, name) =
-            shard.as_ref().map_or((&component.outbound, &*component.name), |shard| {
-                (&*shard.policy, &*shard.name)
-            });
+        let (policy, name) = match &shard {
+            Some(shard) => (&*shard.policy, &*shard.name),
+            None => (&component.outbound, &*component.name),
+        };
+
         let started = host.world.mono();
         let result = policy.run(host, ("Statestore", name), deadline, class, attempt).await;
         self.record(operation, started, class, result.as_ref());
@@ -612,10 +652,8 @@ impl StateStore<'_> {
         let ok = matches!(result, Ok(Ok(_)));
         if ok {
             // An app that can use the store again must not find it listed as unreachable.
-            host.component_answered(
-                &component.name,
-                matches!(operation, "get" | "bulk_get" | "list"),
-            );
+            let is_read = matches!(operation, "get" | "bulk_get" | "list");
+            host.component_answered(&component.name, is_read);
         }
 
         let failure: Option<&dyn fmt::Display> = match result {
@@ -624,7 +662,7 @@ impl StateStore<'_> {
             Ok(_) => None,
         };
         let took = host.world.mono().since(started);
-        telemetry::record(host, self.trace, component, operation, (took, ok, failure));
+        telemetry::record(host, self.trace, component, operation, Finished { took, ok, failure });
     }
 
     pub(super) fn physical(&self, key: &str) -> Result<String, Fault> {

@@ -2,7 +2,7 @@
 
 use super::{
     StateComponent,
-    operation::{StateStore, TRANSACT, WriteOptions, find},
+    operation::{JoinedCondition, StateStore, TRANSACT, WriteOptions, find},
     search::Search,
 };
 use crate::{
@@ -182,12 +182,12 @@ impl<'a> Scope<'a> {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
-            self.0.joined = self
-                .0
-                .space()
-                .cloned()
-                .zip(unchanged)
-                .map(|(space, (key, revision))| (space, key, Some(revision)));
+            self.0.joined = match (self.0.space(), unchanged) {
+                (Some(space), Some((key, revision))) => {
+                    Some(JoinedCondition { space: space.clone(), key, revision: Some(revision) })
+                }
+                _ => None,
+            };
             self.0.apply(TRANSACT, changes, fences, deadline).await
         })
     }

@@ -10,12 +10,12 @@ use super::{
 };
 use crate::{
     ANSWER_BYTES_MAX, AnyStore, Encryption, ExternalStore, Item, KEY_SEPARATOR, Listed, StoreQuery,
-    codes, query::Query,
+    codes,
+    query::{Comparable, Query},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use outrigger_kernel::Deadline;
 use outrigger_server::errors::{Fault, malformed};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most entries that are asked of the store at once, and that a page of a listing has.
@@ -24,13 +24,15 @@ pub(super) const STEP_MAX: usize = 1_000;
 const CARRIED_MAX: usize = 4;
 /// How a token begins that points into a page of a store's own query.
 const INSIDE_PAGE: &str = "skip:";
-/// What a page may take that can end early, and what a query may take.
+/// What a page may take that can end early.
 const PAGE: Effort = Effort { entries: 10_000, bytes: 4 << 20, requests: 30 };
+/// What a query may take that has to be complete.
 const QUERY: Effort = Effort { entries: 100_000, bytes: 256 << 20, requests: 2_000 };
 
 /// A key as the app knows it, and its value.
 pub(super) type Found = (String, Result<Item, Fault>);
 
+/// What a search asks of its store.
 #[derive(Clone, Copy, Default)]
 struct Effort {
     entries: usize,
@@ -39,15 +41,14 @@ struct Effort {
 }
 
 /// Where a listing goes on.
-#[derive(Default, Serialize, Deserialize)]
-struct Position(
+#[derive(Default)]
+struct Position {
     /// The store's token.
-    Option<String>,
+    after: Option<String>,
     /// The keys before that which have not been returned.
-    Vec<String>,
-    /// Whether the store has no more.
-    bool,
-);
+    carried: Vec<String>,
+    is_store_at_end: bool,
+}
 
 impl Position {
     fn parse(token: &str) -> Result<Self, Fault> {
@@ -55,23 +56,38 @@ impl Position {
             return Ok(Self::default());
         }
         let json = URL_SAFE_NO_PAD.decode(token).unwrap_or_default();
-        serde_json::from_slice(&json).map_err(|_| wrong_token())
+        let (after, carried, is_store_at_end) =
+            serde_json::from_slice(&json).map_err(|_| wrong_token())?;
+        Ok(Self { after, carried, is_store_at_end })
     }
 
     fn is_end(&self) -> bool {
-        self.2 && self.1.is_empty()
+        self.is_store_at_end && self.carried.is_empty()
     }
 
+    /// The fields as a JSON list. Clients hold tokens across upgrades, so their order is fixed.
     fn token(&self) -> String {
-        URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
+        let fields = (&self.after, &self.carried, self.is_store_at_end);
+        URL_SAFE_NO_PAD.encode(serde_json::to_vec(&fields).unwrap_or_default())
     }
+}
+
+/// An entry that matches a sorted query.
+struct Ranked {
+    rank: Vec<Comparable>,
+    key: String,
+    item: Item,
 }
 
 /// How many of the app's entries to skip, and the store's token from which they count.
 fn split_token(token: &str) -> (usize, String) {
-    let inside = token.strip_prefix(INSIDE_PAGE).and_then(|rest| rest.split_once(':'));
-    let inside = inside.and_then(|(skip, rest)| Some((skip.parse().ok()?, rest.to_owned())));
-    inside.unwrap_or_else(|| (0, token.to_owned()))
+    if let Some(rest) = token.strip_prefix(INSIDE_PAGE)
+        && let Some((skip, store_token)) = rest.split_once(':')
+        && let Ok(skip) = skip.parse()
+    {
+        return (skip, store_token.to_owned());
+    }
+    (0, token.to_owned())
 }
 
 fn wrong_token() -> Fault {
@@ -84,6 +100,7 @@ pub(super) struct Search<'a> {
     prefix: &'a str,
     deadline: Deadline,
     spent: Effort,
+    /// Compared with `spent` between the pages of the store, so the last page may go beyond it.
     allowed: Effort,
 }
 
@@ -139,27 +156,41 @@ impl<'a> Search<'a> {
 
         // As in Dapr, the token of a sorted query is an offset, and every page that has results has a token.
         let offset = query.token.parse::<usize>().ok();
-        let (found, token, is_end) = if query.is_sorted() {
-            let offset = offset.or(query.token.is_empty().then_some(0)).ok_or_else(wrong_token)?;
-            let found = search.sorted(&query, offset, limit).await?;
-            let token = (offset + found.len()).to_string();
-            (found, token, true)
-        } else {
-            let position =
-                if offset.is_some() { Position::default() } else { Position::parse(&query.token)? };
-            let matches = |(_, item): &Found| {
-                Ok(query.rank(&item.as_ref().map_err(Fault::clone)?.data).is_some())
+        let is_paged_with_results = |found: &[Found]| query.limit.is_some() && !found.is_empty();
+        if query.is_sorted() {
+            let offset = match offset {
+                Some(offset) => offset,
+                None if query.token.is_empty() => 0,
+                None => return Err(wrong_token()),
             };
-            let offset = offset.unwrap_or(0);
-            let wanted = limit.saturating_add(offset);
-            let (found, position) = search.walk(position, wanted, &matches).await?;
-            if found.len() < wanted && !position.is_end() && (!is_partial || offset > 0) {
-                return Err(search.too_large());
-            }
-            (found.into_iter().skip(offset).collect(), position.token(), position.is_end())
+            let found = search.sorted(&query, offset, limit).await?;
+            let token = if is_paged_with_results(&found) {
+                (offset + found.len()).to_string()
+            } else {
+                String::new()
+            };
+            return Ok((found, token));
+        }
+
+        // An offset is accepted here too, and counts from the start.
+        let position =
+            if offset.is_some() { Position::default() } else { Position::parse(&query.token)? };
+        let offset = offset.unwrap_or(0);
+        let wanted = limit.saturating_add(offset);
+        let matches = |(_, item): &Found| {
+            Ok(query.rank(&item.as_ref().map_err(Fault::clone)?.data).is_some())
         };
-        let has_token = !is_end || query.limit.is_some() && !found.is_empty();
-        Ok((found, if has_token { token } else { String::new() }))
+        let (found, position) = search.walk(position, wanted, &matches).await?;
+
+        // A position cannot say how much of an offset is left, so a page with one must not end early.
+        let has_ended_early = found.len() < wanted && !position.is_end();
+        if has_ended_early && (!is_partial || offset > 0) {
+            return Err(search.too_large());
+        }
+
+        let found: Vec<_> = found.into_iter().skip(offset).collect();
+        let has_token = !position.is_end() || is_paged_with_results(&found);
+        Ok((found, if has_token { position.token() } else { String::new() }))
     }
 
     /// Lets `system` evaluate the query. Its pages include the keys of other apps, so it may take several to fill one of ours.
@@ -188,6 +219,7 @@ impl<'a> Search<'a> {
             let page = store.queried(result)?.ok_or_else(|| store.no_queries())?;
             let mut own = self.own_entries(page.entries);
             own.retain(|(key, _)| key.starts_with(self.prefix));
+
             let count = own.len();
             let end = skip.saturating_add(limit - found.len());
             found.extend(own.into_iter().take(end).skip(skip));
@@ -200,17 +232,21 @@ impl<'a> Search<'a> {
             let Some(next) = page.next.filter(|next| *next != query.token) else {
                 return Ok((found, String::new()));
             };
-            if found.len() == limit || is_partial && skip == 0 && self.is_spent() {
+            // The store's own token cannot say that entries are still to be skipped.
+            let may_end_early = is_partial && skip == 0;
+            if found.len() == limit || (may_end_early && self.is_spent()) {
                 return Ok((found, next));
             }
             if self.is_spent() {
                 return Err(self.too_large());
             }
+
             query.token = next;
             query.limit = query.limit.map(|step| step.saturating_mul(2).min(STEP_MAX));
         }
     }
 
+    /// Reads all entries, and keeps only those that may be among the first `offset + limit`.
     async fn sorted(
         &mut self,
         query: &Query,
@@ -221,34 +257,34 @@ impl<'a> Search<'a> {
         let mut after = None;
         let wanted = offset.saturating_add(limit);
         loop {
-            let (entries, next) = self.next(after.as_deref(), STEP_MAX).await?;
-            if self.spent.entries > QUERY.entries || next.is_some() && self.is_spent() {
+            let (entries, next) = self.next_page(after.as_deref(), STEP_MAX).await?;
+            if self.spent.entries > QUERY.entries || (next.is_some() && self.is_spent()) {
                 return Err(self.too_large());
             }
             for (key, item) in entries {
                 let item = item?;
-                best.extend(query.rank(&item.data).map(|rank| (rank, key, item)));
+                if let Some(rank) = query.rank(&item.data) {
+                    best.push(Ranked { rank, key, item });
+                }
             }
 
+            // Before the end, a sort is worth its time only when it can drop half of the entries.
             if next.is_none() || best.len() / 2 > wanted {
-                best.sort_by(|one, other| {
-                    query.compare(&one.0, &other.0).then_with(|| one.1.cmp(&other.1))
+                best.sort_by(|left, right| {
+                    query.compare(&left.rank, &right.rank).then_with(|| left.key.cmp(&right.key))
                 });
                 // Redis may list a key twice.
-                best.dedup_by(|one, other| one.1 == other.1);
+                best.dedup_by(|left, right| left.key == right.key);
                 best.truncate(wanted);
             }
-
-            if best.iter().map(|(_, _, item)| item.data.len()).sum::<usize>() > ANSWER_BYTES_MAX {
+            if best.iter().map(|ranked| ranked.item.data.len()).sum::<usize>() > ANSWER_BYTES_MAX {
                 return Err(too_many_bytes());
             }
+
             after = next;
             if after.is_none() {
-                return Ok(best
-                    .into_iter()
-                    .skip(offset)
-                    .map(|(_, key, item)| (key, Ok(item)))
-                    .collect());
+                let page = best.into_iter().skip(offset);
+                return Ok(page.map(|Ranked { key, item, .. }| (key, Ok(item))).collect());
             }
         }
     }
@@ -256,57 +292,60 @@ impl<'a> Search<'a> {
     /// The first `limit` entries from `position` on that match, or those that the allowed effort finds.
     async fn walk(
         &mut self,
-        Position(mut after, carried, mut is_end): Position,
+        Position { mut after, carried, mut is_store_at_end }: Position,
         limit: usize,
         matches: &(dyn Fn(&Found) -> Result<bool, Fault> + Sync),
     ) -> Result<(Vec<Found>, Position), Fault> {
         let matching = |entries: Vec<Found>| {
-            let judged = entries.into_iter().filter_map(|entry| {
-                matches(&entry).map(|holds| holds.then_some(entry)).transpose()
+            let judged = entries.into_iter().filter_map(|entry| match matches(&entry) {
+                Ok(true) => Some(Ok(entry)),
+                Ok(false) => None,
+                Err(fault) => Some(Err(fault)),
             });
             judged.collect::<Result<Vec<_>, _>>()
         };
 
-        let mut found = matching(self.carried(carried).await?)?;
+        let mut found = matching(self.read_carried(carried).await?)?;
         let mut seen: BTreeSet<_> = found.iter().map(|(key, _)| key.clone()).collect();
         let mut step = limit.min(STEP_MAX);
         let mut bytes = 0;
-        while found.len() < limit && !is_end && !self.is_spent() {
-            let before = self.spent;
+        while found.len() < limit && !is_store_at_end && !self.is_spent() {
+            let spent_before = self.spent;
             let room = limit - found.len();
-            let (entries, next) = self.next(after.as_deref(), step).await?;
+            let (entries, next) = self.next_page(after.as_deref(), step).await?;
             let mut entries = matching(entries)?;
             let count = entries.len();
+
+            // The token would have to carry too many keys, so the same page is asked for in a smaller size.
             if count > room.saturating_add(CARRIED_MAX) && step > 1 {
-                self.spent = before;
+                self.spent = spent_before;
                 step = (step * room / count).max(1);
                 continue;
             }
 
             entries.retain(|(key, _)| seen.insert(key.clone()));
-            bytes += entries
-                .iter()
-                .flat_map(|(_, item)| item)
-                .map(|item| item.data.len())
-                .sum::<usize>();
+            let items = entries.iter().filter_map(|(_, item)| item.as_ref().ok());
+            bytes += items.map(|item| item.data.len()).sum::<usize>();
             if bytes > ANSWER_BYTES_MAX && self.allowed.bytes > ANSWER_BYTES_MAX {
                 return Err(too_many_bytes());
             }
             found.extend(entries);
-            is_end = next.is_none();
+            is_store_at_end = next.is_none();
             after = next;
 
+            // As many as should fill the page if they match as often as these did. Without a match there is no such estimate.
             let estimate =
                 step.saturating_mul(limit.saturating_sub(found.len())).checked_div(count);
             step = estimate.unwrap_or(step * 10).clamp(1, STEP_MAX);
         }
 
         let carried = found.split_off(limit.min(found.len())).into_iter().map(|(key, _)| key);
-        let position = Position(after, carried.collect(), is_end);
+        let position = Position { after, carried: carried.collect(), is_store_at_end };
         Ok((found, position))
     }
 
-    async fn carried(&self, keys: Vec<String>) -> Result<Vec<Found>, Fault> {
+    /// The entries of the keys in a token, without those that were deleted since.
+    async fn read_carried(&self, keys: Vec<String>) -> Result<Vec<Found>, Fault> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
@@ -319,7 +358,7 @@ impl<'a> Search<'a> {
     }
 
     /// The app's entries in one page of the store.
-    async fn next(
+    async fn next_page(
         &mut self,
         after: Option<&str>,
         step: usize,
@@ -331,6 +370,7 @@ impl<'a> Search<'a> {
         let result = store.run("list", None, self.deadline, read_class, listing).await;
         let page = store.read(result, &codes::STATE_QUERY, "list the keys of")?;
         let found = self.own_entries(page.entries);
+
         // Reads of the embedded store never wait, and a query makes many.
         if self.spent.requests > 1 {
             tokio::task::yield_now().await;
@@ -350,15 +390,25 @@ impl<'a> Search<'a> {
             if matches!(crate::StoredKey::parse(&key), crate::StoredKey::ActorFence { .. }) {
                 return None;
             }
-            let key = key.strip_prefix(&start).filter(|key| {
-                !key.is_empty() && (store.scope.is_some() || !key.contains(KEY_SEPARATOR))
-            })?;
+            let key = key.strip_prefix(&start)?;
+            // The state API cannot name a key with a separator, so such a key is another app's or another block's.
+            if key.is_empty() || (store.scope.is_none() && key.contains(KEY_SEPARATOR)) {
+                return None;
+            }
             let item = store.decrypt(key, Some(item)).transpose()?;
-            let is_id =
-                item.as_ref().map_or(key.starts_with(PREFIX), |item| is_marker(key, &item.data));
-            let is_hidden = is_id && !self.prefix.starts_with(PREFIX)
-                || key.starts_with(RECEIPT_PREFIX) && !self.prefix.starts_with(RECEIPT_PREFIX);
-            (!is_hidden).then(|| (key.to_owned(), item))
+
+            // The runtime's keys are shown only to a request that asks for their prefix.
+            let is_inbox_id = match &item {
+                Ok(item) => is_marker(key, &item.data),
+                Err(_) => key.starts_with(PREFIX),
+            };
+            let is_receipt = key.starts_with(RECEIPT_PREFIX);
+            if (is_inbox_id && !self.prefix.starts_with(PREFIX))
+                || (is_receipt && !self.prefix.starts_with(RECEIPT_PREFIX))
+            {
+                return None;
+            }
+            Some((key.to_owned(), item))
         };
         entries.into_iter().filter_map(own).collect()
     }

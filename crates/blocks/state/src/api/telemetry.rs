@@ -10,13 +10,21 @@ use outrigger_server::{
 };
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-/// Records an operation that has just ended. A refusal, such as of a wrong etag, is not `ok`, but no `failure` of the store.
+/// How an operation has ended. A refusal, such as of a wrong etag, is not `ok`, but no `failure` of the store.
+#[derive(Clone, Copy)]
+pub(super) struct Finished<'a> {
+    pub(super) took: Duration,
+    pub(super) ok: bool,
+    pub(super) failure: Option<&'a dyn Display>,
+}
+
+/// Records an operation that has just ended.
 pub(super) fn record(
     host: &Host,
     trace: &Trace,
     store: &StateComponent,
     operation: &'static str,
-    (took, ok, failure): (Duration, bool, Option<&dyn Display>),
+    Finished { took, ok, failure }: Finished<'_>,
 ) {
     let name = &*store.name;
     host.metrics.component_operation((metrics::OPERATIONS, &store.name), operation, ok, took);

@@ -96,13 +96,13 @@ impl OutboxPublisher {
 
     /// Waits until no other transaction of this instance changes one of these pointers: all but one would have to be repeated.
     async fn take_turn(&self, keys: &[String]) -> Vec<MutexGuard<'_, ()>> {
-        let turns = &self.0.turns;
+        let locks = &self.0.pointer_locks;
         // In ascending order, so that no two wait for each other.
         let places: BTreeSet<_> =
-            keys.iter().map(|key| xxh3_64(key.as_bytes()) % turns.len() as u64).collect();
+            keys.iter().map(|key| xxh3_64(key.as_bytes()) % locks.len() as u64).collect();
         let mut taken = Vec::with_capacity(places.len());
         for place in places {
-            taken.push(turns[usize::try_from(place).unwrap_or_default()].lock().await);
+            taken.push(locks[usize::try_from(place).unwrap_or_default()].lock().await);
         }
         taken
     }

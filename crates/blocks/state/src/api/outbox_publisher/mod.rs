@@ -59,7 +59,7 @@ const QUEUED_MAX: Limit = Limit { rows: 1_000, bytes: 32 * 1024 * 1024 };
 /// How long a transaction may take effect after its client has gone, or its answer was lost.
 const LATE_COMMIT: Duration = Duration::from_secs(5);
 /// How many locks the pointers share.
-const TURNS: usize = 1_024;
+const POINTER_LOCKS: usize = 1_024;
 /// Timeout of a store operation.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -83,15 +83,18 @@ struct Shared {
     registry: SetOnce<Space>,
     /// What other publishers have left before this time has been published.
     drained_until: watch::Sender<Wall>,
+    /// The shards of the store that are unreachable, and that listings leave out.
     lost_shards: watch::Sender<BTreeSet<String>>,
     /// The start of the keys of the component's state.
     key_prefix: String,
     backlog: Mutex<Backlog>,
     /// Locks for pointers, by a hash of the key.
-    turns: Vec<tokio::sync::Mutex<()>>,
+    pointer_locks: Vec<tokio::sync::Mutex<()>>,
+    /// Whether one transaction can change keys with different hash tags, once that has been tried.
     commits_any_keys: OnceCell<bool>,
     /// Wakes the task when the backlog has changed.
     changed: Notify,
+    /// Tells the task to end.
     closing: CancellationToken,
     /// Cancelled when the task has ended.
     closed: CancellationToken,
@@ -100,26 +103,36 @@ struct Shared {
 /// A publisher and the records that it knows of. It begins anew when the others have taken its records over.
 #[derive(Default)]
 struct Backlog {
-    /// The name of the publisher, and since when it has had it.
+    /// The random name of the publisher, which the keys of its records contain.
     id: u32,
+    /// Since when it has had this name.
     started: Wall,
     /// Until when the others cannot have removed it from the list of members; `None` if it was never in there.
     member_until: Option<Mono>,
     /// Whether it is the member that publishes what others have left.
     leads: bool,
-    /// The time and the sequence number in the newest key.
-    newest: (u64, u32),
+    /// That of its newest record.
+    newest: KeyOrder,
     /// The keys of records that are queued, or whose transaction is under way. A scan passes over them.
     known: BTreeSet<String>,
+    /// The records of committed transactions, which the task takes without reading the store.
     queue: VecDeque<Record>,
     queued_bytes: usize,
     /// Whether a record did not fit into the queue. Later ones are then left to the scan too, to keep their order.
     has_overflowed: bool,
+    /// The earliest time for which a scan was requested. A scan clears it when it begins.
     scan_at: Option<Mono>,
     /// The failure for which all records wait.
     failing: Streak,
     /// Why some records are left in the store.
     left: Streak,
+}
+
+/// The parts of a record's key by which the records of one publisher are sorted.
+#[derive(Clone, Copy, Default)]
+struct KeyOrder {
+    time_ms: u64,
+    sequence: u32,
 }
 
 /// The record of a transaction that is under way. If it is dropped, the outcome is unknown, and a scan looks for it.
@@ -165,7 +178,7 @@ impl OutboxPublisher {
             lost_shards: watch::Sender::default(),
             key_prefix,
             backlog: Mutex::new(Backlog::new(&*world)),
-            turns: (0..TURNS).map(|_| tokio::sync::Mutex::default()).collect(),
+            pointer_locks: (0..POINTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
             commits_any_keys: OnceCell::new(),
             world,
             changed: Notify::new(),
@@ -186,28 +199,22 @@ impl OutboxPublisher {
 
     /// Whether the store still has a record of this component from `time` or earlier.
     pub(super) async fn has_records_from(&self, time: Wall) -> Result<bool, GetError> {
+        let shared = &self.0;
         let mut after = None;
         loop {
-            let page = self.0.list(after.as_deref(), shards::PAGE).await?;
-            let has_one = page
-                .entries
-                .iter()
-                .filter_map(|entry| self.0.origin(&entry.key))
-                .any(|origin| origin.time <= time);
-            after = page.next;
-            if has_one {
+            let page = shared.list(after.as_deref(), shards::PAGE).await?;
+            let mut origins = page.entries.iter().filter_map(|entry| shared.origin(&entry.key));
+            if origins.any(|origin| origin.time <= time) {
                 return Ok(true);
             }
-
+            after = page.next;
             if after.is_none() {
-                // A lost shard may have some.
-                return if self.0.lost_shards.borrow().is_empty() {
-                    Ok(false)
-                } else {
-                    Err(shards::lost().into())
-                };
+                break;
             }
         }
+
+        // A lost shard may have some.
+        if shared.lost_shards.borrow().is_empty() { Ok(false) } else { Err(shards::lost().into()) }
     }
 
     /// Since when and why events are not published, if there are such.
@@ -232,8 +239,10 @@ impl PendingRecord<'_> {
         let mut backlog = self.shared.backlog();
         backlog.has_overflowed |=
             backlog.queue.len() >= QUEUED_MAX.rows || backlog.queued_bytes >= QUEUED_MAX.bytes;
+
         if backlog.has_overflowed {
             backlog.known.remove(&record.key);
+            // `scan_within` takes this lock too.
             drop(backlog);
             self.shared.scan_within(Duration::ZERO);
         } else {
@@ -264,7 +273,12 @@ impl Backlog {
     fn new(world: &dyn World) -> Self {
         let id = u32::try_from(world.random() >> 32).unwrap_or_default();
         let started = world.wall();
-        Self { id, started, newest: (started.0, 0), ..Self::default() }
+        Self {
+            id,
+            started,
+            newest: KeyOrder { time_ms: started.0, sequence: 0 },
+            ..Self::default()
+        }
     }
 }
 
@@ -272,8 +286,12 @@ impl Shared {
     /// The record of a transaction that is about to begin, and of which `sibling_key` is a key.
     fn new_record(&self, events: Vec<NewMessage>, sibling_key: &str) -> Record {
         let mut backlog = self.backlog();
-        let (time, sequence) = backlog.newest;
-        backlog.newest = (time.max(self.world.wall().0), sequence.wrapping_add(1));
+        backlog.newest = KeyOrder {
+            // If the clock is set back, the keys must still ascend.
+            time_ms: backlog.newest.time_ms.max(self.world.wall().0),
+            sequence: backlog.newest.sequence.wrapping_add(1),
+        };
+
         let key = self.record_key(backlog.id, backlog.newest, sibling_key);
         backlog.known.insert(key.clone());
         Record { key, events, links: record::Links::default() }
@@ -287,10 +305,10 @@ impl Shared {
         self.backlog.lock()
     }
 
-    /// Has the store scanned after `time` at the latest.
-    fn scan_within(&self, time: Duration) {
+    /// Has the store scanned after `delay` at the latest.
+    fn scan_within(&self, delay: Duration) {
         let mut backlog = self.backlog();
-        let at = self.world.mono().plus(time);
+        let at = self.world.mono().plus(delay);
         backlog.scan_at = Some(backlog.scan_at.map_or(at, |earlier| earlier.min(at)));
         self.changed.notify_one();
     }

@@ -5,7 +5,7 @@
 //! its transactions. A stored key may lack the scope; then its tag and its events are the only signs of whose it is.
 
 use super::{
-    Shared,
+    KeyOrder, Shared,
     shards::{PAGE, list_without},
 };
 use crate::{Change, Delete, ExternalStore, GetError, Set, StoredKey};
@@ -63,12 +63,12 @@ impl Shared {
     pub(super) fn record_key(
         &self,
         id: u32,
-        (time, sequence): (u64, u32),
+        KeyOrder { time_ms, sequence }: KeyOrder,
         sibling_key: &str,
     ) -> String {
         let Self { prefix, scope, .. } = self;
         let tag = hash_tag(sibling_key);
-        format!("{prefix}{time:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")
+        format!("{prefix}{time_ms:016x}{id:08x}{sequence:08x}{scope}{{{tag}}}")
     }
 
     /// `None` if `key` is not that of a record, or shows that it belongs to another namespace or component.

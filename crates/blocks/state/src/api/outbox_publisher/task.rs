@@ -274,7 +274,7 @@ impl Task<'_> {
             backlog.scan_at = None;
             self.led_scan_at =
                 if backlog.leads { shared.registry.get().map(Space::now) } else { None };
-            if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.0) }
+            if backlog.has_overflowed { Wall(0) } else { Wall(backlog.newest.time_ms) }
         };
 
         // A shard may be back.

@@ -417,7 +417,7 @@ async fn a_record_from_a_clock_that_was_ahead_is_published_first() {
     let systems = Systems::new(0);
     let (first, link) = systems.start(true);
     systems.after(5).await;
-    first.0.backlog().newest.0 += 86_400_000;
+    first.0.backlog().newest.time_ms += 86_400_000;
     systems.commit(&first, ("k", "0"), false).await;
     link.is_dead.store(true, Ordering::Relaxed);
     drop(first);

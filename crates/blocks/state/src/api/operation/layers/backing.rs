@@ -51,7 +51,7 @@ impl Layer for Backing {
                 let result = match backend {
                     AnyStore::Embedded(backend) => {
                         let joined =
-                            store.joined.as_ref().map(|(space, ..)| backend.through(space));
+                            store.joined.as_ref().map(|joined| backend.through(&joined.space));
                         let backend = joined.as_ref().unwrap_or(backend);
                         let applied =
                             backend.apply_guarded(changes, (fences, guard), also, deadline).await;
