@@ -4,9 +4,9 @@ use super::{
     codes,
     faults::of_store,
     headers::{find_header, to_headers},
-    operation::{self, Invocation, hosting, is_upsert},
+    operation::{self, Invocation, NewTimer, hosting, is_upsert},
     service::open_state,
-    stream::any,
+    stream::data_as_any,
     subscribe::subscribe,
     times::{self, Written},
 };
@@ -154,7 +154,7 @@ fn described(actor: (&str, &str), job: &Job) -> pb::ActorReminder {
         actor_id: described.id,
         due_time: described.due_time,
         period: described.period,
-        data: any(job),
+        data: data_as_any(job),
         ttl: described.ttl,
     }
 }
@@ -251,10 +251,10 @@ async fn delete_reminders(
 
 async fn add_timer(x: Call, request: Request<pb::RegisterActorTimerRequest>) -> Answer<()> {
     let request = request.into_inner();
-    let new = Some((
-        written([request.due_time, request.period, request.ttl], &request.data),
-        request.callback,
-    ));
+    let new = Some(NewTimer {
+        written: written([request.due_time, request.period, request.ttl], &request.data),
+        callback: request.callback,
+    });
     Ok(Response::new(
         operation::set_timer(&x.host, (&request.actor_type, &request.actor_id), &request.name, new)
             .await?,

@@ -3,7 +3,7 @@
 use super::{
     headers::to_headers,
     messages::{ActorChange, ActorOperation, ActorReminder, ActorSchedule},
-    operation::{self, Invocation, is_upsert},
+    operation::{self, Invocation, NewTimer, is_upsert},
     service::open_state,
     times::{self, Written},
 };
@@ -20,8 +20,12 @@ use outrigger_server::{
     },
     names, routes,
 };
+use outrigger_state::{Change, api::Scope};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+
+/// How many segments of a path come before the key: the version, `actors`, the type, the id and `state`.
+const SEGMENTS_BEFORE_KEY: usize = 5;
 
 routes! {
     /// Calls a method of an actor, which is activated if necessary. Query, headers and body are passed on.
@@ -104,36 +108,34 @@ async fn save(
     request: Request<'_, ExecuteActorStateTransaction>,
 ) -> Result<Empty, Fault> {
     let [actor_type, id] = request.path()?;
-    let refused = |fault| operation::refused_save(x.host, (&actor_type, &id), fault);
-    let scope = open_state(x.host, x.trace, (&actor_type, &id)).map_err(refused)?;
+    let actor = (&*actor_type, &*id);
+    let refused = |fault| operation::refused_save(x.host, actor, fault);
+
+    let scope = open_state(x.host, x.trace, actor).map_err(refused)?;
     let fences = scope.fences_of(x).map_err(refused)?;
-    let change = |ActorOperation { operation, request, .. }: ActorOperation<'_>| {
-        let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
-        let key = key.unwrap_or_default();
-        let etag = etag.filter(|etag| !etag.is_empty());
-        let value = || {
-            (
-                Bytes::from(compact(value.map_or("null", |value| value.get()))),
-                Some(names::JSON.to_owned()),
-            )
-        };
+    let operations = request.json_with(parse_list).await.map_err(refused)?;
+    let changes = operations.into_iter().map(|operation| change_of(&scope, operation));
+    let changes = changes.collect::<Result<_, _>>().map_err(refused)?;
 
-        scope.change(
-            &key,
-            is_upsert(&operation.unwrap_or_default(), &key)?.then(value),
-            etag,
-            metadata.unwrap_or_default().0,
-        )
+    operation::save(x.host, scope, actor, changes, fences, x.deadline).await?;
+    Ok(Empty)
+}
+
+fn change_of(
+    scope: &Scope<'_>,
+    ActorOperation { operation, request, .. }: ActorOperation<'_>,
+) -> Result<Change, Fault> {
+    let ActorChange { key, value, etag, metadata, .. } = request.unwrap_or_default();
+    let key = key.unwrap_or_default();
+    let etag = etag.filter(|etag| !etag.is_empty());
+
+    let value = if is_upsert(&operation.unwrap_or_default(), &key)? {
+        let json = compact(value.map_or("null", |value| value.get()));
+        Some((Bytes::from(json), Some(names::JSON.to_owned())))
+    } else {
+        None
     };
-
-    let changes = request
-        .json_with(parse_list)
-        .await
-        .and_then(|all| all.into_iter().map(change).collect())
-        .map_err(refused)?;
-    operation::save(x.host, scope, (&actor_type, &id), changes, fences, x.deadline)
-        .await
-        .map(|()| Empty)
+    scope.change(&key, value, etag, metadata.unwrap_or_default().0)
 }
 
 async fn get(
@@ -141,24 +143,32 @@ async fn get(
     request: Request<'_, GetActorState>,
 ) -> Result<Option<WithHeaders<Content>>, Fault> {
     let [actor_type, id, _] = request.path()?;
-    let key = x.path_after(5)?;
+    // From the raw path, so that the key keeps all its slashes.
+    let key = x.path_after(SEGMENTS_BEFORE_KEY)?;
     let found = operation::get(x.host, x.trace, (&actor_type, &id), &key, x.deadline).await?;
-    Ok(found.filter(|item| !item.data.is_empty()).map(|item| {
-        let mut answer = WithHeaders::new(Content { data: item.data, media_type: None });
-        item.expires_at.into_iter().for_each(|at| {
-            answer.set(HeaderName::from_static("metadata.ttlexpiretime"), &rfc3339(at))
-        });
-        answer
-    }))
+    let Some(item) = found else { return Ok(None) };
+    if item.data.is_empty() {
+        return Ok(None);
+    }
+
+    let mut answer = WithHeaders::new(Content { data: item.data, media_type: None });
+    if let Some(expires_at) = item.expires_at {
+        answer.set(HeaderName::from_static("metadata.ttlexpiretime"), &rfc3339(expires_at));
+    }
+    Ok(Some(answer))
 }
 
 fn written(x: &Exchange<'_>, body: ActorSchedule<'_>) -> Result<Written, Fault> {
     // The Python SDK needs a `null` that it has sent to come back.
-    let is_null = || {
+    let has_data_member = || {
         parse::<BTreeMap<String, &RawValue>>(x.content())
-            .is_ok_and(|all| all.keys().any(|key| key.eq_ignore_ascii_case("data")))
+            .is_ok_and(|members| members.keys().any(|key| key.eq_ignore_ascii_case("data")))
     };
-    let data = body.content.or_else(|| is_null().then_some(RawValue::NULL));
+    let data = match body.content {
+        None if has_data_member() => Some(RawValue::NULL),
+        content => content,
+    };
+
     Ok(Written {
         due: body.due.unwrap_or_default(),
         period: body.period.unwrap_or_default(),
@@ -185,10 +195,9 @@ async fn get_reminder(
     request: Request<'_, GetActorReminder>,
 ) -> Result<Json<ActorReminder>, Fault> {
     let [actor_type, id, name] = request.path()?;
-    Ok(Json(times::described(
-        (&actor_type, &id),
-        &operation::reminder(x.host, (&actor_type, &id), &name).await?,
-    )))
+    let actor = (&*actor_type, &*id);
+    let job = operation::reminder(x.host, actor, &name).await?;
+    Ok(Json(times::described(actor, &job)))
 }
 
 async fn delete_reminder(
@@ -206,9 +215,8 @@ async fn add_timer(
     let [actor_type, id, name] = request.path()?;
     let mut body = request.json().await?;
     let callback = body.callback.take().unwrap_or_default();
-    operation::set_timer(x.host, (&actor_type, &id), &name, Some((written(x, body)?, callback)))
-        .await
-        .map(|()| Empty)
+    let timer = NewTimer { written: written(x, body)?, callback };
+    operation::set_timer(x.host, (&actor_type, &id), &name, Some(timer)).await.map(|()| Empty)
 }
 
 async fn delete_timer(

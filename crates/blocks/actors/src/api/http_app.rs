@@ -42,7 +42,7 @@ use std::{
 use tokio::sync::watch;
 
 /// The default of `maxStackDepth`.
-pub(super) const DEPTH: u32 = 32;
+pub(super) const STACK_DEPTH_DEFAULT: u32 = 32;
 /// How often the app's port is tried while it is closed.
 const CLOSED_PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How often it is tried while the app hosts actors.
@@ -58,13 +58,14 @@ const FAILING_APP_INTERVAL: Duration = Duration::from_secs(10);
 /// The most bytes of an app's error that are passed on.
 const ERROR_BYTES_MAX: usize = 64 << 10;
 
+/// An app that hosts its actors behind HTTP routes.
 pub(super) struct HttpApp {
     store: Arc<UsedStore>,
     host: Weak<Host>,
     channel: Arc<AppChannel>,
     health: HealthWatch,
-    /// Whether a reminder has failed, perhaps since the app no longer has its type.
-    has_failed: AtomicBool,
+    /// Whether a reminder has failed, perhaps since the app no longer has its type. The next probe then asks for its types.
+    has_reminder_failed: AtomicBool,
     /// Whether it has no types only because it fails to name them.
     is_config_failing: AtomicBool,
 }
@@ -99,47 +100,80 @@ any_case! {
 
 impl Config<'_> {
     fn types(&self) -> Types {
-        let settings = |name: &String| {
-            let of_type = self
-                .by_type
-                .iter()
-                .flatten()
-                .rfind(|config| config.entities.iter().flatten().any(|entity| entity == name));
-            (name.clone(), of_type.unwrap_or(self).settings(self))
-        };
-        self.entities.iter().flatten().map(settings).collect()
+        let mut types = Types::new();
+        for name in self.entities.iter().flatten() {
+            // Of several entries for one type, the last counts.
+            let own = self.by_type.iter().flatten().rfind(|config| config.names(name));
+            types.insert(name.clone(), own.unwrap_or(self).settings(self));
+        }
+        types
     }
 
+    fn names(&self, actor_type: &str) -> bool {
+        self.entities.iter().flatten().any(|entity| entity == actor_type)
+    }
+
+    /// Only the settings of draining are inherited from the `general` ones.
     fn settings(&self, general: &Self) -> TypeSettings {
-        let time = |value: &Option<Value>| {
-            let text = value.as_ref()?.as_str().filter(|text| !text.is_empty())?;
-            duration(text)
-                .inspect_err(
-                    |error| tracing::warn!(%error, "a setting of the app's actors is ignored"),
-                )
-                .ok()
+        let timeout = duration_setting(self.drain.as_ref())
+            .or_else(|| duration_setting(general.drain.as_ref()));
+        let drain = match self.drains().or(general.drains()) {
+            Some(false) => Some(Duration::ZERO),
+            Some(true) | None => timeout,
         };
 
-        // The Go SDK always says `false`, with an empty timeout.
-        let drains = |config: &Self| match &config.drain {
-            Some(timeout) if timeout == "" => None,
-            _ => config.drains,
+        let idle = match duration_setting(self.idle.as_ref()) {
+            Some(idle) if !idle.is_zero() => idle,
+            _ => TypeSettings::default().idle,
         };
-        let drain = time(&self.drain).or_else(|| time(&general.drain));
-        let reentrancy =
-            self.reentrancy.as_ref().filter(|reentrancy| reentrancy.enabled == Some(true));
-        TypeSettings {
-            idle: time(&self.idle)
-                .filter(|idle| !idle.is_zero())
-                .unwrap_or(TypeSettings::default().idle),
-            drain: if drains(self).or(drains(general)) == Some(false) {
-                Some(Duration::ZERO)
-            } else {
-                drain
-            },
-            depth_max: reentrancy.map(|reentrancy| {
-                reentrancy.depth_max.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
-            }),
+
+        let depth_max = match &self.reentrancy {
+            Some(reentrancy) if reentrancy.enabled == Some(true) => {
+                let depth_max = reentrancy.depth_max.and_then(|max| u32::try_from(max).ok());
+                Some(depth_max.unwrap_or(STACK_DEPTH_DEFAULT))
+            }
+            _ => None,
+        };
+        TypeSettings { idle, drain, depth_max }
+    }
+
+    fn drains(&self) -> Option<bool> {
+        match &self.drain {
+            // The Go SDK always says `false`, with an empty timeout.
+            Some(timeout) if timeout == "" => None,
+            _ => self.drains,
+        }
+    }
+}
+
+/// `None` if the setting is missing, empty or no duration.
+fn duration_setting(value: Option<&Value>) -> Option<Duration> {
+    let text = value?.as_str()?;
+    if text.is_empty() {
+        return None;
+    }
+    match duration(text) {
+        Ok(length) => Some(length),
+        Err(error) => {
+            tracing::warn!(%error, "a setting of the app's actors is ignored");
+            None
+        }
+    }
+}
+
+/// The types in the body of a successful response to `GET /dapr/config`; none if it cannot be read.
+fn types_in(content: &Bytes) -> Types {
+    const TYPES_MEMBER: &[u8] = b"\"entities\"";
+
+    match parse::<Config<'_>>(content) {
+        Ok(config) => config.types(),
+        Err(fault) => {
+            // An app without actors may answer every path with some page, which is no error.
+            let mut windows = content.windows(TYPES_MEMBER.len());
+            if windows.any(|window| window.eq_ignore_ascii_case(TYPES_MEMBER)) {
+                tracing::error!(%fault, "the app's response to /dapr/config cannot be read, so it hosts no actors");
+            }
+            Types::new()
         }
     }
 }
@@ -192,7 +226,7 @@ impl HttpApp {
             host: Arc::downgrade(host),
             channel,
             health,
-            has_failed: false.into(),
+            has_reminder_failed: false.into(),
             is_config_failing: false.into(),
         }))
     }
@@ -213,15 +247,9 @@ impl HttpApp {
         loop {
             until_health(&self.health, Health::Healthy).await;
             match self.ask_config(&host).await {
-                Some(Ok((StatusCode::OK, content))) => {
-                    let config = parse::<Config<'_>>(&content).inspect_err(|fault| {
-                        if content.windows(10).any(|window| window.eq_ignore_ascii_case(b"\"entities\"")) {
-                            tracing::error!(%fault, "the app's response to /dapr/config cannot be read, so it hosts no actors");
-                        }
-                    });
-                    return config.map(|config| config.types()).unwrap_or_default();
-                }
+                Some(Ok((StatusCode::OK, content))) => return types_in(&content),
                 Some(Ok((status, _))) if is_conclusive(status) => return Types::new(),
+                // An app that does not listen yet has not failed.
                 Some(Err(CallError::Connect { .. })) => {
                     self.channel.wait_until_open(CLOSED_PROBE_INTERVAL).await
                 }
@@ -238,12 +266,8 @@ impl HttpApp {
                 }
             }
 
-            host.world
-                .sleep(
-                    outrigger_work::LoopBackoff::new(CLOSED_PROBE_INTERVAL, Duration::MAX)
-                        .after(failures + 1),
-                )
-                .await;
+            let backoff = outrigger_work::LoopBackoff::new(CLOSED_PROBE_INTERVAL, Duration::MAX);
+            host.world.sleep(backoff.after(failures + 1)).await;
         }
     }
 
@@ -260,6 +284,7 @@ impl HttpApp {
                     nothing_sent: false,
                     source,
                 }),
+                // A body that is too large counts as empty.
                 content => Ok((head.status, content.unwrap_or_default())),
             }
         };
@@ -288,25 +313,24 @@ impl HttpApp {
         let Some(host) = self.host.upgrade() else { return pending().await };
 
         let mut was_silent = false;
-        for count in 1_u64.. {
+        for probe in 1_u64.. {
             host.world.sleep(HOSTING_PROBE_INTERVAL).await;
             if self.channel.refuses_connections().await {
                 return;
-            } else if !self.has_failed.swap(false, Relaxed)
-                && !count.is_multiple_of(PROBES_PER_CONFIG)
-            {
+            }
+            let has_reminder_failed = self.has_reminder_failed.swap(false, Relaxed);
+            if !has_reminder_failed && !probe.is_multiple_of(PROBES_PER_CONFIG) {
                 continue;
             }
 
             let answer = self.ask_config(&host).await;
-            let is_silent = answer
-                .as_ref()
-                .is_none_or(|answer| matches!(answer, Err(CallError::Timeout { .. })));
-            if !std::mem::replace(&mut was_silent, is_silent) && is_silent {
+            let is_silent = matches!(answer, None | Some(Err(CallError::Timeout { .. })));
+            if is_silent && !was_silent {
                 tracing::warn!(
                     "the app does not answer, and keeps its actors unless it fails a check of --enable-app-health-check"
                 );
             }
+            was_silent = is_silent;
 
             if let Some(Ok((StatusCode::OK, content))) = answer
                 && parse::<Config<'_>>(&content).is_ok_and(|config| config.types() != types)
@@ -324,6 +348,7 @@ impl HttpApp {
         chain: &str,
     ) -> Result<Reply, ActorError> {
         let mut sent = http_request(guarded::path_of(actor), request)?;
+        // The headers of a method already have the trace of its caller.
         if !matches!(request, Request::Method(_)) {
             Trace::root(&*host.world, host.settings.sampling_rate.get())
                 .write(sent.headers_mut(), host.telemetry.exports());
@@ -341,10 +366,12 @@ impl HttpApp {
         let timeouts = Timeouts::stream(Duration::MAX);
         let response = self.channel.send_with(sent, timeouts).await;
         let response = response.map_err(|error| {
-            let cause = match error.kind() {
-                _ if !error.nothing_sent() => Cause::Unanswered,
-                Kind::Exhausted => Cause::Full,
-                _ => Cause::Moved,
+            let cause = if !error.nothing_sent() {
+                Cause::Unanswered
+            } else if error.kind() == Kind::Exhausted {
+                Cause::Full
+            } else {
+                Cause::Moved
             };
             cause.because(error.to_string())
         });
@@ -357,6 +384,7 @@ impl HttpApp {
             Err(error @ body::CollectError::Broken(_)) => {
                 return Err(Cause::Unanswered.because(error.to_string()));
             }
+            // The body is too large, which matters only where it is a result.
             Err(_) if matches!(request, Request::Method(_)) => return Err(result_too_large(host)),
             Err(_) => Bytes::new(),
         };
@@ -385,20 +413,19 @@ impl HttpApp {
 fn is_whole(request: Request<'_>, headers: &HeaderMap, body: &[u8]) -> bool {
     let media_type =
         headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
-    let is_value = media_type
-        .is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case(names::JSON))
-        && !body.last().is_some_and(u8::is_ascii_digit)
-        && serde_json::from_slice::<&RawValue>(body).is_ok();
+    let is_json =
+        media_type.is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case(names::JSON));
+    let may_lack_digits = body.last().is_some_and(u8::is_ascii_digit);
+    let is_value = is_json && !may_lack_digits && serde_json::from_slice::<&RawValue>(body).is_ok();
     headers.contains_key(CONTENT_LENGTH) && (is_value || !matches!(request, Request::Method(_)))
 }
 
 /// The request for the actor at `path`.
 fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body>, ActorError> {
     let firing = |kind: &str, name: &str, firing: Firing<'_>| {
-        (
-            format!("{path}/method/{kind}/{}", url::segment(name)),
-            Bytes::from(serde_json::to_vec(&firing).unwrap_or_default()),
-        )
+        let uri = format!("{path}/method/{kind}/{}", url::segment(name));
+        let content = Bytes::from(serde_json::to_vec(&firing).unwrap_or_default());
+        (uri, content)
     };
     let (uri, content) = match request {
         Request::Method(call) => (guarded::address_of(path, call), call.body.clone()),
@@ -434,6 +461,7 @@ fn http_request(path: String, request: Request<'_>) -> Result<http::Request<Body
     *built.uri_mut() =
         Uri::try_from(uri).map_err(|error| Cause::Failed.because(error.to_string()))?;
     built.extensions_mut().insert(SentOnce);
+
     match request {
         Request::Method(call) => *built.headers_mut() = to_headers(&call.headers),
         Request::Deactivate { .. } => {}
@@ -458,9 +486,10 @@ impl App for HttpApp {
             let sending = pin!(self.send(&host, actor, request, chain));
             let result = guarded::send(&host, actor, request, sending).await;
             if result.is_err() && matches!(request, Request::Reminder(..)) {
-                self.has_failed.store(true, Relaxed);
+                self.has_reminder_failed.store(true, Relaxed);
             }
-            metrics::asked(&host.metrics, actor.0, request, &result);
+            let (actor_type, _) = actor;
+            metrics::asked(&host.metrics, actor_type, request, &result);
             result
         })
     }

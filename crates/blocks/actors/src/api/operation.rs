@@ -38,7 +38,9 @@ const EXTERNAL_WRITE_AGE_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct ActorPolicy {
     policy: Policy,
+    /// Whether each actor has a circuit breaker of its own, rather than each type.
     is_by_id: bool,
+    /// Kept across reloads, so that an open breaker stays open.
     states: Arc<PolicyStates>,
 }
 
@@ -69,7 +71,10 @@ fn clean_method(method: &str) -> Result<String, Fault> {
             name => segments.push(name),
         }
     }
-    check_name("method", &segments.join("_")).map(|()| segments.join("/"))
+
+    // A method may have slashes, which other names may not.
+    check_name("method", &segments.join("_"))?;
+    Ok(segments.join("/"))
 }
 
 /// A call as its client has sent it.
@@ -78,6 +83,7 @@ pub(super) struct Invocation<'a> {
     pub(super) query: &'a str,
     pub(super) headers: &'a HeaderMap,
     pub(super) body: Bytes,
+    /// Only one that the client has named.
     pub(super) deadline: Option<Deadline>,
     pub(super) is_http: bool,
 }
@@ -90,16 +96,19 @@ pub(super) async fn call(
 ) -> Result<Reply, Fault> {
     let world = &*host.world;
     let actors = &find(host)?.actors;
-    let method = check(actor).and_then(|()| clean_method(sent.method))?;
+    let (actor_type, id) = actor;
+    check(actor)?;
+    let method = clean_method(sent.method)?;
     let chain = find_header(sent.headers, CHAIN_HEADER)
         .and_then(|value| value.to_str().ok())
         .filter(|chain| chain.len() <= NAME_BYTES_MAX)
         .unwrap_or_default()
         .to_owned();
 
-    let timeout = sent
-        .deadline
-        .map_or(host.settings.request_timeout, |deadline| deadline.remaining(world.mono()));
+    let patience = match sent.deadline {
+        Some(deadline) => deadline.remaining(world.mono()),
+        None => host.settings.request_timeout,
+    };
     let mut deadline = sent.deadline;
     if deadline.is_none() && host.settings.call_timeout < Duration::MAX {
         deadline = Some(Deadline::after(world, host.settings.call_timeout));
@@ -111,47 +120,48 @@ pub(super) async fn call(
         headers: passed_headers(host, trace, sent.headers),
         body: sent.body,
         chain,
-        patience_ms: timeout.as_millis() as u64,
+        patience_ms: patience.as_millis() as u64,
     };
-    let policy = {
-        let components = host.components.load();
-        let policies = components.of::<ActorPolicy>();
-        policies
-            .get(actor.0)
-            .or_else(|| policies.get(""))
-            .filter(|guard| !guard.policy.is_idle())
-            .cloned()
-    };
+    let policy = policy_of(host, actor_type);
 
     let result = match (policy.as_deref(), deadline) {
         (None, None) => actors.call(actor, call).await,
         (None, Some(deadline)) => {
             let late = |_| {
-                failed(&"its deadline has passed, and it may still run")
+                invoke_fault(&"its deadline has passed, and it may still run")
                     .status(StatusCode::GATEWAY_TIMEOUT, Code::DeadlineExceeded)
             };
             Box::pin(within(world, deadline, actors.call(actor, call))).await.map_err(late)?
         }
         (Some(ActorPolicy { policy, is_by_id, states }), _) => {
-            let state = states
-                .get(&format!("{}/{}", actor.0, if *is_by_id { actor.1 } else { "" }), policy);
-            let class = |result: &Result<Reply, ActorError>| match result
-                .as_ref()
-                .map_err(ActorError::cause)
-            {
-                Ok(_) => Class::Success,
-                Err(Cause::TooDeep) => Class::Ignored,
-                Err(_) => Class::Failure,
-            };
-
+            let breaker_id = if *is_by_id { id } else { "" };
+            let state = states.get(&format!("{actor_type}/{breaker_id}"), policy);
             let deadline = deadline.unwrap_or_else(|| Deadline::after(world, Duration::MAX));
-            let running = outrigger_resilience::run(world, policy, &state, deadline, class, |_| {
-                actors.call(actor, call.clone())
-            });
-            Box::pin(running).await.map_err(|gave_up| failed(&gave_up))?
+            let running =
+                outrigger_resilience::run(world, policy, &state, deadline, call_class, |_| {
+                    actors.call(actor, call.clone())
+                });
+            Box::pin(running).await.map_err(|gave_up| invoke_fault(&gave_up))?
         }
     };
-    result.map_err(|error| of_call(error, sent.is_http))
+    result.map_err(|error| call_fault(error, sent.is_http))
+}
+
+/// The policy for calls to this type, unless it has nothing to do.
+fn policy_of(host: &Host, actor_type: &str) -> Option<Arc<ActorPolicy>> {
+    let components = host.components.load();
+    let policies = components.of::<ActorPolicy>();
+    let found = policies.get(actor_type).or_else(|| policies.get(""))?;
+    if found.policy.is_idle() { None } else { Some(Arc::clone(found)) }
+}
+
+fn call_class(result: &Result<Reply, ActorError>) -> Class {
+    match result {
+        Ok(_) => Class::Success,
+        // The caller's chain is at fault, and a retry would be just as deep.
+        Err(error) if error.cause() == Cause::TooDeep => Class::Ignored,
+        Err(_) => Class::Failure,
+    }
 }
 
 /// The headers for the actor. They have the trace, and for a call with a key its caller, since each app has keys of its own.
@@ -175,26 +185,27 @@ fn passed_headers(host: &Host, trace: &Trace, sent: &HeaderMap) -> Vec<Header> {
     from_headers(headers)
 }
 
-fn failed(why: &dyn std::fmt::Display) -> Fault {
+fn invoke_fault(why: &dyn std::fmt::Display) -> Fault {
     Fault::new(&codes::INVOKE, format!("error invoke actor method: {why}"))
 }
 
-fn of_call(error: ActorError, is_http: bool) -> Fault {
+fn call_fault(error: ActorError, is_http: bool) -> Fault {
     match error.cause() {
         Cause::TooDeep => Fault::new(&codes::STACK_DEPTH, error.text),
-        Cause::Full => failed(&error)
+        Cause::Full => invoke_fault(&error)
             .status(StatusCode::SERVICE_UNAVAILABLE, Code::ResourceExhausted)
             .retry_after(Duration::from_secs(1)),
         Cause::Moved if error.is_throttled() => {
-            failed(&error).of_store(&StoreFault::Unavailable(error.text.clone()))
+            invoke_fault(&error).of_store(&StoreFault::Unavailable(error.text.clone()))
         }
-        Cause::Unanswered => failed(&format!("{error}; the method may have run")),
+        Cause::Unanswered => invoke_fault(&format!("{error}; the method may have run")),
         Cause::Failed if let Some(refusal) = refusal_in(&error.text) => refusal,
         // Dapr's text, which shows the gRPC call between its runtimes.
-        _ if error.is_remote && is_http => {
-            failed(&format!("rpc error: code = Internal desc = {}", failed(&error).message()))
-        }
-        _ => failed(&error),
+        _ if error.is_remote && is_http => invoke_fault(&format!(
+            "rpc error: code = Internal desc = {}",
+            invoke_fault(&error).message()
+        )),
+        _ => invoke_fault(&error),
     }
 }
 
@@ -233,14 +244,18 @@ pub(super) async fn get(
     if key == fence::KEY {
         return Ok(None);
     }
+
     SharedKeys::of_read(&scope.physical(key)).claim(host, actor, deadline).await?;
-    if scope.takes_fences(actor.0).await {
+    let (actor_type, _) = actor;
+    if scope.takes_fences(actor_type).await {
         Box::pin(fence::before_read(host, trace, actor, deadline)).await?;
     }
+
     let found = scope.get(key, deadline).await;
     found.map_err(|fault| recoded(&codes::STATE_GET, "error getting actor state", &fault))
 }
 
+/// Applies `changes` to the state of an actor, if this runtime still owns it.
 pub(super) async fn save(
     host: &Host,
     scope: Scope<'_>,
@@ -251,10 +266,12 @@ pub(super) async fn save(
 ) -> Result<(), Fault> {
     let actors = &find(host)?.actors;
     let space = &actors.shared.space;
+    let (actor_type, _) = actor;
     let what = "error saving actor transaction state";
     let replaced = || Fault::new(&codes::STATE_SAVE, format!("{what}: {}", ActorError::replaced()));
     let arrives_within =
         if scope.is_in(space) { TRANSACTION_AGE_MAX } else { EXTERNAL_WRITE_AGE_MAX };
+
     let commit = async |ownership: Ownership| {
         let is_owned = async || {
             let holds = async |tx: Tx| ownership.holds::<StoreFault>(&tx).await;
@@ -263,11 +280,12 @@ pub(super) async fn save(
             held.map(|(is_owned, _)| is_owned)
                 .map_err(|fault| Fault::new(&codes::STATE_SAVE, format!("{what}: {fault}")))
         };
+
         let shared_keys = SharedKeys::of_save(&changes);
         shared_keys.claim(host, actor, deadline).await?;
 
         // A save at the limit has no room for its fence.
-        if scope.takes_fences(actor.0).await
+        if scope.takes_fences(actor_type).await
             && (1..outrigger_state::OPERATIONS_MAX).contains(&changes.len())
         {
             let condition =
@@ -275,7 +293,7 @@ pub(super) async fn save(
             changes.push(condition.map_err(|fault| recoded(&codes::STATE_SAVE, what, &fault))?);
         }
 
-        let (slot, unchanged) = match &ownership {
+        let (slot_fence, unchanged) = match &ownership {
             // Another system cannot check the condition in its commit.
             _ if !scope.is_in(space) => {
                 if !is_owned().await? {
@@ -286,11 +304,13 @@ pub(super) async fn save(
             Ownership::Slot(fence) => (Some(Fence::clone(fence)), None),
             Ownership::Claim(key, revision) => (None, Some((key.clone(), *revision))),
         };
-        fences.extend(slot);
+        fences.extend(slot_fence);
+
         match Box::pin(scope.apply(changes, fences, unchanged, deadline)).await {
             Err(fault) if fault.effect() == Some(Effect::Unknown) => {
                 Err(recoded(&codes::STATE_SAVE, what, &fault).with_effect(Effect::Unknown))
             }
+            // The fault may be that of the ownership's condition, for which the app gets a clearer message.
             Err(_) if is_owned().await == Ok(false) => Err(replaced()),
             Err(fault) => Err(recoded(&codes::STATE_SAVE, what, &fault)),
             Ok(()) => {
@@ -300,9 +320,8 @@ pub(super) async fn save(
         }
     };
 
-    let written = actors
-        .write(actor, commit, (|fault| fault.effect() == Some(Effect::Unknown), arrives_within))
-        .await;
+    let is_uncertain: fn(&Fault) -> bool = |fault| fault.effect() == Some(Effect::Unknown);
+    let written = actors.write(actor, commit, (is_uncertain, arrives_within)).await;
     written.map_err(|error| Fault::new(&codes::INSTANCE_MISSING, error.text))?
 }
 
@@ -312,8 +331,10 @@ pub(super) async fn hosting<'a>(
     actor_type: &str,
     entry: &'static Entry,
 ) -> Result<&'a Service, Fault> {
-    let service = check_type(actor_type).and_then(|()| find(host))?;
+    check_type(actor_type)?;
+    let service = find(host)?;
     let shared = &service.actors.shared;
+
     let mut types = service.types.subscribe();
     let is_named = |types: &Option<super::names::Types>| {
         types.as_ref().is_some_and(|types| types.contains_key(actor_type))
@@ -322,36 +343,28 @@ pub(super) async fn hosting<'a>(
         return Ok(service);
     }
 
+    // The app may have hosted the type before, or do so at another runtime.
     let read = async {
-        shared
-            .space
-            .snapshot(Level::Linearizable)
-            .await?
-            .get(&TYPES.key(&(shared.app.clone(), shared.stored(actor_type))))
-            .await
+        let snapshot = shared.space.snapshot(Level::Linearizable).await?;
+        snapshot.get(&TYPES.key(&(shared.app.clone(), shared.stored(actor_type)))).await
     };
-
-    if read
+    let stored = read
         .await
-        .map_err(|error| of_store(entry, "reading the app's actor types", &error.into()))?
-        .is_none()
-    {
-        drop(
-            within(
-                shared.world(),
-                Deadline::after(shared.world(), START_WAIT),
-                types.wait_for(Option::is_some),
-            )
-            .await,
-        );
-        if !is_named(&types.borrow()) {
-            return Err(Fault::new(
-                &codes::NOT_HOSTED,
-                "operations on actor reminders are only possible on hosted actor types",
-            ));
-        }
+        .map_err(|error| of_store(entry, "reading the app's actor types", &error.into()))?;
+    if stored.is_some() {
+        return Ok(service);
     }
-    Ok(service)
+
+    // An app that is starting may not have named its types yet.
+    let deadline = Deadline::after(shared.world(), START_WAIT);
+    drop(within(shared.world(), deadline, types.wait_for(Option::is_some)).await);
+    if is_named(&types.borrow()) {
+        return Ok(service);
+    }
+    Err(Fault::new(
+        &codes::NOT_HOSTED,
+        "operations on actor reminders are only possible on hosted actor types",
+    ))
 }
 
 fn planned(host: &Host, written: Written, entry: &'static Entry, what: &str) -> Result<Job, Fault> {
@@ -368,9 +381,13 @@ pub(super) async fn add_reminder(
     overwrites: Option<bool>,
 ) -> Result<(), Fault> {
     let entry = &codes::REMINDER_CREATE;
-    check(actor).and_then(|()| check_name("reminder name", name))?;
+    check(actor)?;
+    check_name("reminder name", name)?;
+
+    // The times count from before the wait for the app's types, but a type that is not hosted is reported first.
     let job = planned(host, written, entry, "reminder");
-    let actors = &hosting(host, actor.0, entry).await?.actors;
+    let (actor_type, _) = actor;
+    let actors = &hosting(host, actor_type, entry).await?.actors;
     let set = actors.set_reminder(actor, name, Some(&job?), overwrites.unwrap_or(true)).await;
     reminder_result(set, (entry, "creating"), name)
 }
@@ -394,9 +411,12 @@ pub(super) fn reminder_result(
 }
 
 pub(super) async fn reminder(host: &Host, actor: Actor<'_>, name: &str) -> Result<Job, Fault> {
-    check(actor).and_then(|()| check_name("reminder name", name))?;
-    let found =
-        hosting(host, actor.0, &codes::REMINDER_GET).await?.actors.reminder(actor, name).await;
+    check(actor)?;
+    check_name("reminder name", name)?;
+
+    let (actor_type, _) = actor;
+    let actors = &hosting(host, actor_type, &codes::REMINDER_GET).await?.actors;
+    let found = actors.reminder(actor, name).await;
     let found =
         found.map_err(|fault| of_store(&codes::REMINDER_GET, "getting actor reminder", &fault))?;
     found.ok_or_else(|| {
@@ -409,29 +429,38 @@ pub(super) async fn delete_reminder(
     actor: Actor<'_>,
     name: &str,
 ) -> Result<(), Fault> {
-    check(actor).and_then(|()| check_name("reminder name", name))?;
-    let deleted = hosting(host, actor.0, &codes::REMINDER_DELETE)
-        .await?
-        .actors
-        .set_reminder(actor, name, None, true)
-        .await;
+    check(actor)?;
+    check_name("reminder name", name)?;
+
+    let (actor_type, _) = actor;
+    let actors = &hosting(host, actor_type, &codes::REMINDER_DELETE).await?.actors;
+    let deleted = actors.set_reminder(actor, name, None, true).await;
     reminder_result(deleted, (&codes::REMINDER_DELETE, "deleting"), name)
 }
 
-/// Starts the timer `name` with these times and this callback, or else removes it.
+/// A timer as it was sent.
+pub(super) struct NewTimer {
+    pub(super) written: Written,
+    /// The method that the app runs for it.
+    pub(super) callback: String,
+}
+
+/// Starts the timer `name`, or removes it if there is no `new` one.
 pub(super) async fn set_timer(
     host: &Host,
     actor: Actor<'_>,
     name: &str,
-    new: Option<(Written, String)>,
+    new: Option<NewTimer>,
 ) -> Result<(), Fault> {
-    check(actor).and_then(|()| check_name("timer name", name))?;
+    check(actor)?;
+    check_name("timer name", name)?;
+
     let mut timer = Timer { name: name.to_owned(), ..Timer::default() };
     let (entry, doing) = match new {
         Some(_) => (&codes::TIMER_CREATE, "creating"),
         None => (&codes::TIMER_DELETE, "deleting"),
     };
-    if let Some((written, callback)) = new {
+    if let Some(NewTimer { written, callback }) = new {
         timer = Timer {
             callback,
             period: written.period.clone(),
@@ -439,6 +468,7 @@ pub(super) async fn set_timer(
             ..timer
         };
     }
+
     let set = Box::pin(find(host)?.actors.set_timer(actor, timer)).await;
     set.map_err(|error| Fault::new(entry, format!("error {doing} actor timer: {error}")))
 }

@@ -28,18 +28,20 @@ const HANDLERS_GRACE: Duration = Duration::from_secs(5);
 /// The largest message that gRPC clients take by default. They end their stream for a larger one.
 const CLIENT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 
+/// An app that hosts its actors, for the life of one stream.
 pub(super) struct StreamApp {
     host: Weak<Host>,
     store: Arc<UsedStore>,
     pub(super) instance: String,
+    /// Cancelled when the stream has ended. It ends the waits of all requests.
     pub(super) ended: CancellationToken,
     outgoing: mpsc::Sender<ToApp>,
     /// The requests that await their answers, by id.
-    open: Mutex<BTreeMap<String, oneshot::Sender<FromApp>>>,
+    awaiting: Mutex<BTreeMap<String, oneshot::Sender<FromApp>>>,
 }
 
 /// The data of a reminder or a timer: its JSON as a `BytesValue`.
-pub(super) fn any(job: &Job) -> Option<prost_types::Any> {
+pub(super) fn data_as_any(job: &Job) -> Option<prost_types::Any> {
     let type_url = "type.googleapis.com/google.protobuf.BytesValue".to_owned();
     (!job.data.is_empty()).then(|| prost_types::Any { type_url, value: job.data.encode_to_vec() })
 }
@@ -52,7 +54,7 @@ struct RequestGuard<'a> {
 
 impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        self.app.open.lock().remove(&self.id);
+        self.app.awaiting.lock().remove(&self.id);
     }
 }
 
@@ -64,10 +66,9 @@ impl StreamApp {
         ended: CancellationToken,
     ) -> (Arc<Self>, mpsc::Receiver<ToApp>) {
         let (outgoing, requests) = mpsc::channel(QUEUED_MAX);
-        drop(
-            outgoing
-                .try_send(ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {})),
-        );
+        let confirmation = ToApp::InitialResponse(pb::SubscribeActorEventsResponseInitialAlpha1 {});
+        // The queue is empty, so this cannot fail.
+        drop(outgoing.try_send(confirmation));
 
         let app = Self {
             host: Arc::downgrade(host),
@@ -75,7 +76,7 @@ impl StreamApp {
             instance: format!("{} stream", machine(host)),
             ended,
             outgoing,
-            open: Mutex::default(),
+            awaiting: Mutex::default(),
         };
         (Arc::new(app), requests)
     }
@@ -102,7 +103,8 @@ impl StreamApp {
                 FromApp::RequestFailed(failure) => &failure.id,
             };
 
-            let waiting = self.open.lock().remove(id);
+            // Nobody waits for an answer that comes after its turn has given up.
+            let waiting = self.awaiting.lock().remove(id);
             if let Some(caller) = waiting {
                 drop(caller.send(answer));
             }
@@ -118,7 +120,7 @@ impl StreamApp {
         chain: &str,
     ) -> Result<Reply, ActorError> {
         let id = fresh_id(&*host.world);
-        let message = message(id.clone(), actor, request, chain);
+        let message = message_for(id.clone(), actor, request, chain);
         let limit = host.settings.max_body_bytes.max(CLIENT_MESSAGE_BYTES_MAX);
         if message.encoded_len() > limit {
             return Err(Cause::Failed.because(format!(
@@ -126,44 +128,52 @@ impl StreamApp {
             )));
         }
 
+        // Before it is sent, so that even an immediate answer finds its caller.
         let (sender, answer) = oneshot::channel();
-        self.open.lock().insert(id.clone(), sender);
+        self.awaiting.lock().insert(id.clone(), sender);
         let _guard = RequestGuard { app: self, id };
-        let sent = self.ended.run_until_cancelled(self.outgoing.send(message)).await;
-        sent.and_then(Result::ok)
-            .ok_or_else(|| Cause::Moved.because("the app's stream has ended"))?;
-        match self.ended.run_until_cancelled(answer).await.and_then(Result::ok) {
-            None => Err(Cause::Unanswered.because("the app's stream has ended before its answer")),
-            Some(FromApp::InvokeResponse(response))
-                if response.data.len() > host.settings.max_body_bytes =>
-            {
-                Err(result_too_large(host))
-            }
-            Some(FromApp::InvokeResponse(mut response)) => {
-                if response.error {
-                    response.metadata.insert(ERROR_HEADER.to_owned(), "true".to_owned());
-                }
-                let headers = response.metadata.into_iter().map(|(name, value)| Header {
-                    name: name.to_ascii_lowercase(),
-                    value: value.into(),
-                });
-                Ok(Reply { headers: headers.collect(), body: response.data, cancels: false })
-            }
-            Some(FromApp::ReminderResponse(response) | FromApp::TimerResponse(response)) => {
-                Ok(Reply { cancels: response.cancel, ..Reply::default() })
-            }
-            Some(FromApp::RequestFailed(failure)) => Err(Cause::Failed.because(match request {
-                Request::Method(call) if failure.code == Code::NotFound as u32 => {
-                    format!("actor method not found: {}: {}", call.method, failure.message)
-                }
-                _ => format!("error from actor service: {}", failure.message),
-            })),
-            Some(_) => Ok(Reply::default()),
-        }
+
+        // A request that was never queued has certainly not run. After that, it may have.
+        let Some(Ok(())) = self.ended.run_until_cancelled(self.outgoing.send(message)).await else {
+            return Err(Cause::Moved.because("the app's stream has ended"));
+        };
+        let Some(Ok(answer)) = self.ended.run_until_cancelled(answer).await else {
+            return Err(Cause::Unanswered.because("the app's stream has ended before its answer"));
+        };
+        reply_of(host, request, answer)
     }
 }
 
-fn message(
+fn reply_of(host: &Host, request: Request<'_>, answer: FromApp) -> Result<Reply, ActorError> {
+    match answer {
+        FromApp::InvokeResponse(mut response) => {
+            if response.data.len() > host.settings.max_body_bytes {
+                return Err(result_too_large(host));
+            }
+
+            if response.error {
+                response.metadata.insert(ERROR_HEADER.to_owned(), "true".to_owned());
+            }
+            let headers = response.metadata.into_iter().map(|(name, value)| Header {
+                name: name.to_ascii_lowercase(),
+                value: value.into(),
+            });
+            Ok(Reply { headers: headers.collect(), body: response.data, cancels: false })
+        }
+        FromApp::ReminderResponse(response) | FromApp::TimerResponse(response) => {
+            Ok(Reply { cancels: response.cancel, ..Reply::default() })
+        }
+        FromApp::RequestFailed(failure) => Err(Cause::Failed.because(match request {
+            Request::Method(call) if failure.code == Code::NotFound as u32 => {
+                format!("actor method not found: {}: {}", call.method, failure.message)
+            }
+            _ => format!("error from actor service: {}", failure.message),
+        })),
+        FromApp::DeactivateResponse(_) | FromApp::InitialRequest(_) => Ok(Reply::default()),
+    }
+}
+
+fn message_for(
     id: String,
     (actor_type, actor_id): (&str, &str),
     request: Request<'_>,
@@ -174,17 +184,15 @@ fn message(
     let due_time = |job: &Job| {
         job.written.as_ref().and_then(|written| written.due.clone()).unwrap_or_default()
     };
+
     match request {
         Request::Method(call) => {
             let headers = call.headers.iter().map(|header| {
                 (header.name.clone(), String::from_utf8_lossy(&header.value).into_owned())
             });
-            let metadata = headers
-                .chain(
-                    (!chain.is_empty())
-                        .then(|| ("Dapr-Reentrancy-Id".to_owned(), chain.to_owned())),
-                )
-                .collect();
+            let chain_header =
+                (!chain.is_empty()).then(|| ("Dapr-Reentrancy-Id".to_owned(), chain.to_owned()));
+            let metadata = headers.chain(chain_header).collect();
 
             ToApp::InvokeRequest(pb::SubscribeActorEventsResponseInvokeRequestAlpha1 {
                 id,
@@ -201,7 +209,7 @@ fn message(
                 actor_type,
                 actor_id,
                 name: name.to_owned(),
-                data: any(job),
+                data: data_as_any(job),
                 ..Default::default()
             })
         }
@@ -214,7 +222,7 @@ fn message(
                 due_time: timer.job.as_ref().map(due_time).unwrap_or_default(),
                 period: timer.period.clone(),
                 callback: timer.callback.clone(),
-                data: timer.job.as_ref().and_then(any),
+                data: timer.job.as_ref().and_then(data_as_any),
             })
         }
         Request::Deactivate { .. } => {
@@ -239,10 +247,13 @@ impl App for StreamApp {
             self.store.admit(&host, actor, request).await?;
             let result =
                 guarded::send(&host, actor, request, self.send(&host, actor, request, chain)).await;
+
+            // The handler may still run, so the turn is kept until it has had to end.
             if result.as_ref().is_err_and(|error| error.cause() == Cause::Unanswered) {
                 host.world.sleep(HANDLERS_GRACE).await;
             }
-            metrics::asked(&host.metrics, actor.0, request, &result);
+            let (actor_type, _) = actor;
+            metrics::asked(&host.metrics, actor_type, request, &result);
             result
         })
     }

@@ -1,6 +1,6 @@
 //! The gRPC method with which an app opens a stream for the callbacks of its actors, and names its types.
 
-use super::{http_app::DEPTH, names::Types, service::find, stream::StreamApp};
+use super::{http_app::STACK_DEPTH_DEFAULT, names::Types, service::find, stream::StreamApp};
 use crate::TypeSettings;
 use futures_util::{Stream, StreamExt};
 use outrigger_kernel::within;
@@ -73,7 +73,10 @@ fn types(all: &pb::SubscribeActorEventsRequestInitialAlpha1) -> Types {
             idle: time(idle).filter(|idle| !idle.is_zero()).unwrap_or(TypeSettings::default().idle),
             drain: if drains == Some(false) { Some(Duration::ZERO) } else { drain },
             depth_max: reentrancy.filter(|reentrancy| reentrancy.enabled).map(|reentrancy| {
-                reentrancy.max_stack_depth.and_then(|max| u32::try_from(max).ok()).unwrap_or(DEPTH)
+                reentrancy
+                    .max_stack_depth
+                    .and_then(|max| u32::try_from(max).ok())
+                    .unwrap_or(STACK_DEPTH_DEFAULT)
             }),
         };
         (name.clone(), settings)

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The longest text of a time.
 const TEXT_BYTES_MAX: usize = 256;
+/// The fewest fields of a cron expression.
+const CRON_FIELDS_MIN: usize = 5;
 
 /// A reminder or a timer as it was sent. An empty text stands for none.
 #[derive(Debug, Default)]
@@ -20,6 +22,15 @@ pub(super) struct Written {
     /// JSON.
     pub(super) data: Vec<u8>,
     pub(super) failure_policy: Option<FailurePolicy>,
+}
+
+/// How a reminder or a timer repeats. By default it does not.
+#[derive(Default)]
+struct Period {
+    /// In the form that jobs have.
+    schedule: Option<String>,
+    /// The most calls.
+    repeats: Option<u32>,
 }
 
 /// Why the times of a reminder or a timer cannot be used.
@@ -45,26 +56,27 @@ impl Written {
         if [&self.due, &self.period, &self.ends].iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(TimesError::TooLong);
         }
-        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
-        let (schedule, repeats) = schedule(self.period.trim())?;
+        let Period { schedule, repeats } = parse_period(self.period.trim())?;
 
-        // Zero and minus one millisecond mean "never" to some SDKs.
-        let is_never = |text: &String| {
-            duration(text.trim_start_matches('-')).is_ok_and(|length| {
-                length.is_zero() || text.starts_with('-') && length.as_millis() == 1
-            })
-        };
-        let ends = non_empty(self.ends).filter(|text| !is_never(text));
-        if ends.as_deref().is_some_and(is_zero_or_negative) {
+        let ends = if self.ends.is_empty() || means_never(&self.ends) {
+            None
+        } else if is_zero_or_negative(&self.ends) {
             return Err(TimesError::NegativeTtl);
-        }
-
-        let due = non_empty(self.due).map(|due| {
-            if due.starts_with('-') && is_zero_or_negative(&due) { "0s".to_owned() } else { due }
-        });
+        } else {
+            Some(self.ends)
+        };
+        let due = if self.due.is_empty() {
+            None
+        } else if self.due.starts_with('-') && is_zero_or_negative(&self.due) {
+            Some("0s".to_owned())
+        } else {
+            Some(self.due)
+        };
         let times = timed(now, WrittenTimes { due, ends }).map_err(TimesError::Time)?;
+
+        // Without a due time, a cron expression gives the first call. Anything else is due at once.
         let is_cron = schedule.as_ref().is_some_and(|schedule| !schedule.starts_with("@every"));
-        let due = times.due.or((!is_cron).then_some(now));
+        let due = if is_cron { times.due } else { times.due.or(Some(now)) };
 
         // There is no call at the very end, unless it is the first.
         let ends =
@@ -83,47 +95,58 @@ impl Written {
     }
 }
 
+/// Zero and minus one millisecond mean "never" to some SDKs.
+fn means_never(text: &str) -> bool {
+    let Ok(length) = duration(text.trim_start_matches('-')) else { return false };
+    length.is_zero() || (text.starts_with('-') && length.as_millis() == 1)
+}
+
 fn is_zero_or_negative(text: &str) -> bool {
     duration(text.trim_start_matches('-')).is_ok_and(|time| time.is_zero() || text.starts_with('-'))
 }
 
-/// The schedule of a period, and the most calls.
-fn schedule(period: &str) -> Result<(Option<String>, Option<u32>), TimesError> {
-    let (repeats, interval) =
-        match period.strip_prefix(['R', 'r']).and_then(|rest| rest.split_once('/')) {
-            Some(("", interval)) => (None, interval),
-            Some((count, interval)) => {
-                let count = count.parse().ok().filter(|count: &u32| *count > 0);
-                let count =
-                    count.ok_or_else(|| TimesError::Repetitions { period: period.to_owned() })?;
-                (Some(count), interval)
-            }
-            None => (None, period),
-        };
+/// Reads a duration or a cron expression, which may follow the repetitions of ISO 8601, as in `R5/PT10S`.
+fn parse_period(period: &str) -> Result<Period, TimesError> {
+    let repetitions = period.strip_prefix(['R', 'r']).and_then(|rest| rest.split_once('/'));
+    let (repeats, interval) = match repetitions {
+        None => (None, period),
+        Some(("", interval)) => (None, interval),
+        Some((count, interval)) => match count.parse::<u32>() {
+            Ok(count) if count > 0 => (Some(count), interval),
+            _ => return Err(TimesError::Repetitions { period: period.to_owned() }),
+        },
+    };
+
     match duration(interval) {
-        Ok(interval) if !interval.is_zero() || repeats.is_some() => {
-            Ok((Some(format!("@every {}", shown(interval.max(Duration::from_millis(1))))), repeats))
+        // An interval of zero means no period, unless it has a number of repetitions.
+        Ok(interval) if interval.is_zero() && repeats.is_none() => Ok(Period::default()),
+        Ok(interval) => {
+            let interval = go_duration(interval.max(Duration::from_millis(1)));
+            Ok(Period { schedule: Some(format!("@every {interval}")), repeats })
         }
-        Ok(_) => Ok((None, None)),
-        Err(_) if interval.is_empty() || is_zero_or_negative(interval) => Ok((None, None)),
-        Err(_) if interval.starts_with('@') || interval.split_whitespace().count() >= 5 => {
-            Ok((Some(interval.to_owned()), repeats))
+        Err(_) if interval.is_empty() || is_zero_or_negative(interval) => Ok(Period::default()),
+        // Only its form is recognised here. It is checked when the job is planned.
+        Err(_)
+            if interval.starts_with('@')
+                || interval.split_whitespace().count() >= CRON_FIELDS_MIN =>
+        {
+            Ok(Period { schedule: Some(interval.to_owned()), repeats })
         }
         Err(source) => Err(TimesError::Interval { period: period.to_owned(), source }),
     }
 }
 
 /// A duration as Go prints it, to the millisecond.
-fn shown(time: Duration) -> String {
-    let all = time.as_secs();
+fn go_duration(time: Duration) -> String {
+    let whole_seconds = time.as_secs();
     let millis = time.subsec_millis();
-    let seconds = format!("{}.{millis:03}", all % 60);
+    let seconds = format!("{}.{millis:03}", whole_seconds % 60);
     let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
-    match all {
+    match whole_seconds {
         0 => format!("{millis}ms"),
         1..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m{seconds}s", all / 60),
-        _ => format!("{}h{}m{seconds}s", all / 3_600, all / 60 % 60),
+        60..3_600 => format!("{}m{seconds}s", whole_seconds / 60),
+        _ => format!("{}h{}m{seconds}s", whole_seconds / 3_600, whole_seconds / 60 % 60),
     }
 }
 
@@ -139,6 +162,7 @@ pub(super) fn described((actor_type, id): (&str, &str), job: &Job) -> ActorRemin
         data: data(job).map(ToOwned::to_owned),
         due_time: job.written.as_ref().and_then(|written| written.due.clone()),
         period: Some(job.schedule.clone()).filter(|period| !period.is_empty()),
+        // `Written::planned` takes a millisecond off an end that is after the due time.
         ttl: (job.ends_ms > 0).then(|| rfc3339(Wall(job.ends_ms + 1))),
         ..ActorReminder::default()
     }
