@@ -25,6 +25,7 @@ const CLAIM_FRESH_MS: u64 = 20;
 /// How long the failure with which a job has ended is kept.
 const FAILURE_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
+/// A row of [`DUE`]. Its key is the owner, the time in milliseconds, and the name of the job.
 pub(crate) type Timer = Row<(String, u64, String), Due>;
 type CommitFailure = TransactError<StoreFault>;
 
@@ -51,9 +52,12 @@ impl Jobs {
             let is_owner = fence.holds(&tx).await? && sessions.peek(&tx, &claim.session).await?;
             let mut claimed = Vec::new();
             let mut bytes = 0;
-            let reads: Vec<_> = due.iter().map(|timer| self.read(&tx, &timer.key.2)).collect();
+            let reads: Vec<_> =
+                due.iter().map(|Row { key: (_, _, name), .. }| self.read(&tx, name)).collect();
             let mut jobs = stream::iter(reads).buffered(READS_MAX);
+
             for Row { key: timer @ (_, time_ms, name), .. } in due {
+                // A repeat goes on even if it may not claim: the jobs that the earlier commit has claimed must be called.
                 let may_claim = is_owner && bytes < COMMIT_BYTES;
                 if !may_claim && !is_repeat {
                     break;
@@ -62,20 +66,24 @@ impl Jobs {
                 let job = jobs.try_next().await?.flatten();
                 bytes += job.as_ref().map_or(0, Job::encoded_len);
                 let job = match job {
+                    // The earlier commit has taken effect.
                     Some(job) if job.claim.as_ref() == Some(claim) => Some(job),
                     _ if !may_claim => None,
                     Some(mut job) if job.timer_ms() == *time_ms => {
-                        job.run.take_if(|_| is_first && Bug::ForgetJobAttempts.is_planted());
-                        let due = self.when_due(&tx, name, job, claim).await?;
-                        if due.as_ref().is_none_or(|job| job.claim.is_none()) {
+                        if is_first && job.run.is_some() && Bug::ForgetJobAttempts.is_planted() {
+                            job.run = None;
+                        }
+                        let next = self.when_due(&tx, name, job, claim).await?;
+                        if next.as_ref().is_none_or(|job| job.claim.is_none()) {
                             tracing::warn!(
                                 app = self.owner,
                                 job = name,
                                 "a job is not called: its time has passed"
                             );
                         }
-                        due
+                        next
                     }
+                    // The job is gone, damaged, or no longer due at the time of this timer.
                     _ => {
                         tx.delete(&DUE, timer);
                         None
@@ -88,7 +96,12 @@ impl Jobs {
                     claimed.push((name.clone(), job));
                 }
             }
-            Ok::<_, CommitFailure>((is_owner || !claimed.is_empty()).then_some(claimed))
+
+            // What an earlier commit has claimed is returned even if the slot has moved since.
+            if !is_owner && claimed.is_empty() {
+                return Ok(None);
+            }
+            Ok::<_, CommitFailure>(Some(claimed))
         };
         self.transact(body).await
     }
@@ -106,7 +119,9 @@ impl Jobs {
             || job.is_skipped(claim.since_ms)
             || job.has_expired(claim.since_ms);
         let stored = if is_steered { self.steering(tx, name).await? } else { Steering::default() };
-        Ok(self.steer(tx, name, (job, &stored), |job, steering| steering.when_due(job, claim)).0)
+        let (next, _) =
+            self.steer(tx, name, (job, &stored), |job, steering| steering.when_due(job, claim));
+        Ok(next)
     }
 
     /// Checks that the call of a claimed job may still start, and returns the time. If the store does not tell, it may
@@ -121,6 +136,7 @@ impl Jobs {
         if Bug::CallJobsUnconfirmed.is_planted() {
             return Ok(world.wall());
         }
+
         if world.wall().0.abs_diff(claim.since_ms) > CLAIM_FRESH_MS {
             let stored = within(world, Deadline::after(world, self.lease), self.get(name)).await;
             if !matches!(stored, Ok(Ok(stored)) if stored.claim.as_ref() == Some(claim)) {
@@ -144,10 +160,10 @@ impl Jobs {
         let body = async |tx: Tx| {
             let existing = self.read(&tx, name).await?;
             let latest = self.space.world().wall().plus(AHEAD_MAX);
-            let is_there = existing.as_ref().is_some_and(|existing| {
+            let is_current = existing.as_ref().is_some_and(|existing| {
                 existing.schedule == job.schedule && !existing.ran_after(latest)
             });
-            if !is_there && fence.holds(&tx).await? {
+            if !is_current && fence.holds(&tx).await? {
                 if let Some(existing) = &existing {
                     self.remove(&tx, name, existing);
                 }
@@ -182,18 +198,22 @@ impl Jobs {
         result: &Result<(), CallFailure>,
         (started, now): (Wall, Wall),
     ) -> Result<(), StoreFault> {
-        let is_called =
+        let has_our_claim =
             |job: &Job| job.claim.as_ref() == Some(claim) || Bug::FinishReplacedJob.is_planted();
         let body = async |tx: Tx| {
             let (job, stored) = try_join(self.read(&tx, name), self.steering(&tx, name)).await?;
-            if let Some(job) = job.filter(is_called) {
-                let failed = job.last_call(result, now).filter(|last| last.failure.is_some());
-                let (next, _) = self.steer(&tx, name, (job, &stored), |job, steering| {
-                    steering.after_attempt(job, result, (started, now))
-                });
-                if let (None, Some(last)) = (next, failed) {
-                    tx.put(&FAILED, &self.key(name), &last, Some(now.plus(FAILURE_KEPT)));
-                }
+            let Some(job) = job.filter(has_our_claim) else { return Ok(()) };
+
+            let failed_call = job.last_call(result, now).filter(|last| last.failure.is_some());
+            let (next, _) = self.steer(&tx, name, (job, &stored), |job, steering| {
+                steering.after_attempt(job, result, (started, now))
+            });
+
+            // The job has ended, so its own record can no longer show the failure.
+            if next.is_none()
+                && let Some(failed_call) = failed_call
+            {
+                tx.put(&FAILED, &self.key(name), &failed_call, Some(now.plus(FAILURE_KEPT)));
             }
             Ok::<_, CommitFailure>(())
         };
@@ -205,7 +225,8 @@ impl Jobs {
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let range = DUE.range(&(self.owner.clone(), RUNNING));
         let rows = Scan::new(&*snapshot, &DUE, range).rows().await?;
-        Ok(rows.into_iter().filter_map(|row| Some((row.key.2, row.value.claim?))).collect())
+        let named_claim = |Row { key: (_, _, name), value, .. }: Timer| Some((name, value.claim?));
+        Ok(rows.into_iter().filter_map(named_claim).collect())
     }
 
     /// Takes away a claim whose session has ended, so that the job is due again.
@@ -219,12 +240,15 @@ impl Jobs {
             if !fence.holds(&tx).await? {
                 return Ok(());
             }
+
             match self.read(&tx, name).await?.filter(|job| job.claim.is_some()) {
                 Some(job) if job.claim.as_ref() == Some(claim) => {
                     let stored = self.steering(&tx, name).await?;
                     self.steer(&tx, name, (job, &stored), |job, _| Some(job.interrupted()));
                 }
+                // It has a newer claim.
                 Some(_) => {}
+                // The job is gone or has no claim, so a row that lists it as running is left over.
                 None => tx.delete(&DUE, &(self.owner.clone(), RUNNING, name.to_owned())),
             }
             Ok::<_, CommitFailure>(())
@@ -234,9 +258,13 @@ impl Jobs {
 
     /// Reads a job. A damaged one counts as absent, so that it does not hold up the others.
     async fn read(&self, tx: &Tx, name: &str) -> Result<Option<Job>, CommitFailure> {
-        let found = tx.get_raw(&JOBS.key(&self.key(name))).await?;
-        let job = found.map(|found| JOBS.decode(found.bytes)).transpose();
-        let job = job.inspect_err(|error| tracing::error!(job = name, %error, "a job is damaged"));
-        Ok(job.unwrap_or_default())
+        let Some(found) = tx.get_raw(&JOBS.key(&self.key(name))).await? else { return Ok(None) };
+        match JOBS.decode(found.bytes) {
+            Ok(job) => Ok(Some(job)),
+            Err(error) => {
+                tracing::error!(job = name, %error, "a job is damaged");
+                Ok(None)
+            }
+        }
     }
 }
