@@ -31,15 +31,42 @@ pub(crate) struct Observer {
 /// What a node has seen of the others.
 #[derive(Default)]
 struct Observations {
+    /// How many rounds have ended since this node started.
     rounds: u64,
-    peers: BTreeMap<u64, Observed>,
-    /// The term and the time of the last forwarded commit, if it got no answer.
-    failed_commit: Option<(u64, Mono)>,
+    /// The other members, by id.
+    peers: BTreeMap<u64, ObservedPeer>,
+    /// The last forwarded commit, if it got no answer.
+    failed_commit: Option<FailedCommit>,
     missed_leader: MissedLeader,
     /// Whether this node's disk was full or stalled in the last round.
     has_bad_disk: bool,
     /// Why nodes that answered in the last round do not work with this one.
     exclusion: Option<Exclusion>,
+}
+
+impl Observations {
+    /// Whether a voter among the `others` is full, and those that are known to have room make no majority with this node.
+    fn are_too_many_full(&self, others: &[Member]) -> bool {
+        let mut voters = 0;
+        let mut with_room = 0;
+        let mut is_any_full = false;
+        for member in others.iter().filter(|member| member.is_voter) {
+            voters += 1;
+            match self.peers.get(&member.node).and_then(|peer| peer.status.as_ref()) {
+                Some(status) if status.is_full => is_any_full = true,
+                Some(_) => with_room += 1,
+                None => {}
+            }
+        }
+        is_any_full && with_room * 2 < voters
+    }
+}
+
+/// A commit that the leader of `term` has not answered.
+#[derive(Clone, Copy)]
+struct FailedCommit {
+    term: u64,
+    at: Mono,
 }
 
 /// For how many rounds in a row the leader of a term was not reached.
@@ -56,11 +83,11 @@ impl MissedLeader {
 }
 
 #[derive(Default)]
-struct Observed {
+struct ObservedPeer {
     /// Its last status, until its silence is lasting.
     status: Option<NodeStatus>,
     /// For how many rounds in a row it was not reached.
-    missed: u64,
+    missed_rounds: u64,
 }
 
 impl Observer {
@@ -108,7 +135,7 @@ impl Observer {
     /// The last statuses of the nodes that were reached in the last round.
     pub(crate) fn reached_statuses(&self) -> Vec<NodeStatus> {
         let observations = self.observations.lock();
-        let reached = observations.peers.values().filter(|peer| peer.missed == 0);
+        let reached = observations.peers.values().filter(|peer| peer.missed_rounds == 0);
         reached.filter_map(|peer| peer.status.clone()).collect()
     }
 
@@ -124,8 +151,11 @@ impl Observer {
 
     /// Records whether the leader of `term` has answered a forwarded commit.
     pub(crate) fn note_forwarded(&self, term: u64, is_answered: bool) {
-        self.observations.lock().failed_commit =
-            if is_answered { None } else { Some((term, self.core.world.mono())) };
+        self.observations.lock().failed_commit = if is_answered {
+            None
+        } else {
+            Some(FailedCommit { term, at: self.core.world.mono() })
+        };
     }
 
     /// Whether this node's requests do not get through to the leader of `term`, whatever it hears from it.
@@ -137,12 +167,13 @@ impl Observer {
         let waits = self.core.machine.log.waits();
         let wait = waits.current.max(waits.last);
         let is_stalled = wait > self.core.options.election_timeout * STALLED_TIMEOUTS;
-        let is_linked = |peer: &Observed| {
+
+        let is_linked = |peer: &ObservedPeer| {
             let reaches_back = |health: &Health| {
                 health.stall_ms.is_none()
                     && health.missed.iter().all(|(node, _)| *node != self.core.id)
             };
-            peer.missed == 0
+            peer.missed_rounds == 0
                 && peer.status.as_ref().is_some_and(|status| reaches_back(&status.health))
         };
 
@@ -151,8 +182,8 @@ impl Observer {
         Health {
             knows_links: observations.rounds >= LASTING_ROUNDS,
             missed: peers()
-                .filter(|(_, peer)| peer.missed > 0)
-                .map(|(node, peer)| (*node, peer.missed))
+                .filter(|(_, peer)| peer.missed_rounds > 0)
+                .map(|(node, peer)| (*node, peer.missed_rounds))
                 .collect(),
             linked: peers().filter(|(_, peer)| is_linked(peer)).map(|(node, _)| *node).collect(),
             stall_ms: is_stalled.then(|| whole_millis(wait)),
@@ -174,28 +205,36 @@ impl Observer {
         let replies = join_all(others.iter().map(|member| ask(member.node))).await;
         let exclusion = self.exclusion(&others, &replies);
         let statuses = replies.into_iter().map(Result::ok);
+        // Before the observations are locked, since `health` locks them too.
         let has_bad_disk = self.core.is_full() || self.health().stall_ms.is_some();
+
         let metrics = self.core.metrics();
         let now = self.core.world.mono();
         let term = metrics.current_term;
         let leader = metrics.current_leader;
+
+        // A leader that tells its status, but does not answer commits, counts as not reached.
         let mut observations = self.observations.lock();
-        let commits_fail = observations.failed_commit.is_some_and(|(of_term, at)| {
-            of_term == term
-                && now.since(at) < self.core.options.election_timeout * FAILED_COMMIT_TIMEOUTS
+        let commits_fail = observations.failed_commit.is_some_and(|failed| {
+            failed.term == term
+                && now.since(failed.at)
+                    < self.core.options.election_timeout * FAILED_COMMIT_TIMEOUTS
         });
+
         observations.peers.retain(|node, _| others.iter().any(|member| member.node == *node));
         for (member, status) in others.iter().zip(statuses) {
             let is_missed = status.is_none() || (commits_fail && leader == Some(member.node));
             let peer = observations.peers.entry(member.node).or_default();
-            peer.missed = if is_missed { peer.missed + 1 } else { 0 };
-            if status.is_some() || peer.missed >= LASTING_ROUNDS {
+            peer.missed_rounds = if is_missed { peer.missed_rounds + 1 } else { 0 };
+            if status.is_some() || peer.missed_rounds >= LASTING_ROUNDS {
                 peer.status = status;
             }
         }
 
-        let missed =
-            leader.and_then(|node| observations.peers.get(&node)).map_or(0, |peer| peer.missed);
+        // Rounds that a node missed before its term began do not count against it as the leader.
+        let missed = leader
+            .and_then(|node| observations.peers.get(&node))
+            .map_or(0, |peer| peer.missed_rounds);
         let rounds = missed.min(observations.missed_leader.rounds_in(term) + 1);
         observations.missed_leader = MissedLeader { term, rounds };
         observations.rounds += 1;
@@ -203,13 +242,8 @@ impl Observer {
         observations.exclusion = exclusion;
 
         // The leader refuses commits before a majority runs out of room.
-        let voters = others.iter().filter(|member| member.is_voter);
-        let is_full =
-            |member: &Member| Some(observations.peers.get(&member.node)?.status.as_ref()?.is_full);
-        let are_full: Vec<Option<bool>> = voters.map(is_full).collect();
-        let with_room = are_full.iter().filter(|is_full| **is_full == Some(false)).count();
-        let too_many = are_full.contains(&Some(true)) && with_room * 2 < are_full.len();
-        self.core.machine.are_others_full.store(too_many, Ordering::Relaxed);
+        let are_others_full = observations.are_too_many_full(&others);
+        self.core.machine.are_others_full.store(are_others_full, Ordering::Relaxed);
     }
 
     /// What the `replies` of the `others` say about why this node is left out, if they are not merely unavailable.
@@ -218,6 +252,7 @@ impl Observer {
         others: &[Member],
         replies: &[io::Result<NodeStatus>],
     ) -> Option<Exclusion> {
+        // The members that a node lists are believed only if it has a leader, and its log is not behind this one.
         let last = self.core.machine.log.state().contents.last().map(|id| (id.term, id.index));
         let is_current =
             |status: &&NodeStatus| status.leader.is_some() && Some(status.last_entry) >= last;
