@@ -67,14 +67,17 @@ impl From<ReadFailure> for ReadError {
 
 pub(crate) struct Pool {
     connect: Connect,
+    /// The epoch in which this process holds the database. A higher one there means that it has been replaced.
     epoch: i64,
+    /// The connections that are in no transaction.
     idle: Mutex<Vec<Client>>,
     /// The open transactions, oldest first.
-    open: watch::Sender<Vec<Weak<Pinned>>>,
+    transactions: watch::Sender<Vec<Weak<Pinned>>>,
     /// The highest revision that was read. A reader can see a commit before the committer learns that it is done.
-    seen: AtomicU64,
+    revision_seen: AtomicU64,
     /// Notified when the server has been replaced.
     pub(crate) abandoned: Notify,
+    /// Each transaction holds one of these, or one of `parking` once it is parked.
     permits: Arc<Semaphore>,
     parking: Arc<Semaphore>,
     shared: Arc<Shared>,
@@ -86,8 +89,8 @@ impl Pool {
             connect,
             epoch,
             idle: Mutex::default(),
-            open: watch::Sender::default(),
-            seen: AtomicU64::new(0),
+            transactions: watch::Sender::default(),
+            revision_seen: AtomicU64::new(0),
             abandoned: Notify::new(),
             permits: Arc::new(Semaphore::new(CONNECTIONS)),
             parking: Arc::new(Semaphore::new(PARKED)),
@@ -99,13 +102,13 @@ impl Pool {
         &*self.shared.world
     }
 
-    pub(crate) fn has_long(&self) -> bool {
+    pub(crate) fn has_long_keys(&self) -> bool {
         self.shared.has_long.load(Ordering::Acquire)
     }
 
     /// The revision that a snapshot taken now has to see.
     pub(crate) fn floor(&self) -> u64 {
-        self.seen.load(Ordering::Acquire).max(*self.shared.visible.borrow())
+        self.revision_seen.load(Ordering::Acquire).max(*self.shared.visible.borrow())
     }
 
     /// Reads in a transaction that sees at least the revision `floor`.
@@ -115,19 +118,21 @@ impl Pool {
         sql: &str,
         values: &[Parameter<'_>],
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
-        let mut open = self.open.subscribe();
+        let mut transactions = self.transactions.subscribe();
         let pinned = {
+            // One future for all rounds, so that this read keeps its place in the queue.
             let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
             loop {
-                let newest = open.borrow_and_update().last().and_then(Weak::upgrade);
-                if let Some(newest) =
-                    newest.filter(|newest| newest.serves(floor, self.world().mono()))
-                {
-                    break newest;
+                let newest = transactions.borrow_and_update().last().and_then(Weak::upgrade);
+                // One that does not serve is let go before the wait, or this read would keep it open.
+                match newest {
+                    Some(newest) if newest.serves(floor, self.world().mono()) => break newest,
+                    unsuitable => drop(unsuitable),
                 }
+
                 tokio::select! {
                     biased;
-                    _ = open.changed() => {}
+                    _ = transactions.changed() => {}
                     Ok(permit) = &mut permit => return self.begin(permit, floor, sql, values).await,
                     () = self.world().sleep(RETRY_DELAY) => self.reclaim_idle(),
                 }
@@ -171,6 +176,7 @@ impl Pool {
             Some(client) => client,
             None => self.connect().await?,
         };
+
         let begun = self.world().mono();
         let (started, head, rows) = futures_util::join!(
             client.batch_execute(BEGIN),
@@ -179,34 +185,37 @@ impl Pool {
         );
         let head = started.and(head)?;
         let rows = rows?;
+
         let revision = unsigned(head.get(0));
-        if head.get::<_, i64>(1) > self.epoch {
+        let epoch: i64 = head.get(1);
+        if epoch > self.epoch {
             return Err(ReadFailure::Replaced);
         }
         if revision < floor {
             // Until the committer has noticed the loss and skipped ahead.
             return Err(ReadFailure::Behind);
         }
-        self.seen.fetch_max(revision, Ordering::AcqRel);
+        self.revision_seen.fetch_max(revision, Ordering::AcqRel);
 
         let pool = Arc::clone(self);
         let last_used = Mutex::new(self.world().mono());
-        let lease =
-            Mutex::new(Some(Arc::new(Lease { pool, last_used, held: Some((client, permit)) })));
+        let held = Some(HeldConnection { client, permit });
+        let lease = Mutex::new(Some(Arc::new(Lease { pool, last_used, held })));
         let pinned = Arc::new(Pinned { revision, begun, lease });
-        self.open.send_modify(|open| {
+        self.transactions.send_modify(|open| {
             open.retain(|other| other.upgrade().is_some_and(|other| other.lease.lock().is_some()));
             open.push(Arc::downgrade(&pinned));
         });
         Ok((pinned, rows))
     }
 
+    /// Frees permits for reads that wait: parks idle transactions, or ends them if there is no room for that.
     fn reclaim_idle(&self) {
         let now = self.world().mono();
-        for pinned in self.open.borrow().iter().filter_map(Weak::upgrade) {
+        for pinned in self.transactions.borrow().iter().filter_map(Weak::upgrade) {
             let mut lease = pinned.lease.lock();
             // A query under way has a reference of its own.
-            let Some(Lease { last_used, held: Some((_, permit)), .. }) =
+            let Some(Lease { last_used, held: Some(HeldConnection { permit, .. }), .. }) =
                 lease.as_mut().and_then(Arc::get_mut)
             else {
                 continue;
@@ -216,6 +225,7 @@ impl Pool {
             }
 
             if let Ok(parked) = Arc::clone(&self.parking).try_acquire_owned() {
+                // This drops the permit of the pool, which goes to the next read in the queue.
                 *permit = parked;
             } else if now.since(*last_used.lock()) >= IDLE_MAX {
                 *lease = None;
@@ -243,10 +253,15 @@ impl Pinned {
         values: &[Parameter<'_>],
     ) -> Result<Vec<Row>, ReadFailure> {
         let lease = self.lease.lock().clone().ok_or(ReadFailure::Ended)?;
-        let (client, _) = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
+        let HeldConnection { client, .. } = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
         let rows = client.query_typed(sql, values).await;
         *lease.last_used.lock() = lease.pool.world().mono();
-        Ok(rows.inspect_err(|_| *self.lease.lock() = None)?)
+
+        // After an error, PostgreSQL refuses all further statements of a transaction.
+        if rows.is_err() {
+            *self.lease.lock() = None;
+        }
+        Ok(rows?)
     }
 }
 
@@ -254,12 +269,19 @@ impl Pinned {
 struct Lease {
     pool: Arc<Pool>,
     last_used: Mutex<Mono>,
-    held: Option<(Client, OwnedSemaphorePermit)>,
+    /// Taken only on drop.
+    held: Option<HeldConnection>,
+}
+
+struct HeldConnection {
+    client: Client,
+    /// The semaphore that it is of tells whether the connection is parked.
+    permit: OwnedSemaphorePermit,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let Some((client, permit)) = self.held.take() else { return };
+        let Some(HeldConnection { client, permit }) = self.held.take() else { return };
         let pool = Arc::clone(&self.pool);
         let end = async move {
             if client.batch_execute("COMMIT").await.is_ok()
@@ -267,6 +289,7 @@ impl Drop for Lease {
             {
                 pool.idle.lock().push(client);
             }
+            // Last, so that the read that gets the permit finds the connection.
             drop(permit);
         };
         drop(self.pool.world().spawn("end of a view", Box::pin(end)));

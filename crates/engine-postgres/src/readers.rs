@@ -81,7 +81,7 @@ impl Snapshot for View {
 
     fn get<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, ReadError>> {
         Box::pin(async move {
-            let sql = schema::find(self.pool.has_long());
+            let sql = schema::find(self.pool.has_long_keys());
             let rows = self.rows(&sql, &[(&vec![key], Type::BYTEA_ARRAY)]).await?;
             Ok(rows.first().map(value))
         })
@@ -92,7 +92,7 @@ impl Snapshot for View {
         keys: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Vec<Option<Value>>, ReadError>> {
         Box::pin(async move {
-            let sql = schema::find(self.pool.has_long());
+            let sql = schema::find(self.pool.has_long_keys());
             let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
             let rows = self.rows(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
             let by_key: HashMap<&[u8], &Row> = rows.iter().map(|row| (row.get(0), row)).collect();
@@ -116,7 +116,7 @@ impl Snapshot for View {
                 Direction::Forward => "key",
                 Direction::Backward => "key DESC",
             };
-            let entries = schema::entries(self.pool.has_long());
+            let entries = schema::entries(self.pool.has_long_keys());
             let end = if range.end.is_some() { "AND key < $2" } else { "" };
 
             // A page ends with the entry that exceeds its size limit; one extra row shows whether there are more.
