@@ -12,7 +12,7 @@ use crate::{
 };
 use futures_util::{
     FutureExt,
-    future::{AbortHandle, Abortable, abortable},
+    future::{AbortHandle, Abortable, Aborted, abortable},
     stream::{FuturesUnordered, StreamExt},
 };
 use outrigger_kernel::{BoxFuture, World};
@@ -23,15 +23,21 @@ use tokio::net::UnixStream;
 /// Changes are held back while more than this many bytes are unsent: they would be stale when read.
 const UNSENT_BEFORE_CHANGES_MAX: usize = 4 * 1024;
 
-/// A request's id, its size and its response.
-type Done = (u64, usize, Response);
+/// A request that has been carried out.
+struct Done {
+    id: u64,
+    /// What it has added to [`ServedConnection::request_bytes`].
+    bytes: usize,
+    response: Response,
+}
 
 pub(super) struct ServedConnection {
     receiver: FrameReceiver,
     sender: FrameSender,
     engine: Arc<dyn KeySpace>,
-    /// The requests in progress, and their total size.
+    /// The requests in progress.
     requests: FuturesUnordered<Abortable<BoxFuture<'static, Done>>>,
+    /// Their total size. Reads count as 0, since a cancelled one does not report its size back.
     request_bytes: usize,
     /// The reads in progress, which the client can cancel. Commits cannot be cancelled.
     reads: HashMap<u64, AbortHandle>,
@@ -55,26 +61,27 @@ impl ServedConnection {
             watches: ServedWatches::default(),
             refusal: None,
         };
-        connection.heartbeat(true);
+        connection.send_heartbeat(Some(connection.engine_status()));
         Ok(connection)
     }
 
     /// Serves the client until it disconnects.
     pub(super) async fn run(&mut self, world: &dyn World) -> io::Result<()> {
         loop {
+            // Backpressure: nothing is taken from a client that has too much under way, or does not read its responses.
             let unsent = self.sender.unsent();
             let may_begin = unsent < UNSENT_BYTES_MAX
                 && self.requests.len() < REQUESTS_MAX
                 && self.request_bytes < REQUEST_BYTES_MAX;
             if may_begin && let Some(frame) = self.receiver.take()? {
-                self.begin(&frame, world)?;
+                self.dispatch(&frame, world)?;
                 continue;
             }
 
             tokio::select! {
                 biased;
                 Some(done) = self.requests.next(), if unsent < UNSENT_BYTES_MAX => {
-                    self.finish(done.ok());
+                    self.finish(done);
                 }
                 (watch, revision) = self.watches.changed(), if unsent < UNSENT_BEFORE_CHANGES_MAX => {
                     self.queue_response(&Response::Changed { watch, revision });
@@ -96,16 +103,18 @@ impl ServedConnection {
         self.reads.values().for_each(AbortHandle::abort);
         self.snapshots = Snapshots::default();
         self.watches = ServedWatches::default();
+
         loop {
             self.sender.flush_all().await?;
             let Some(done) = self.requests.next().await else { break };
-            self.finish(done.ok());
+            self.finish(done);
         }
+
         self.queue_response(&Response::Leaving {});
         self.sender.flush_all().await
     }
 
-    fn begin(&mut self, frame: &[u8], world: &dyn World) -> io::Result<()> {
+    fn dispatch(&mut self, frame: &[u8], world: &dyn World) -> io::Result<()> {
         let engine = self.engine.clone();
         let request = Request::take(frame).map_err(io::Error::other)?;
         if let Some(refusal) = self.refusal_of(&request) {
@@ -152,9 +161,9 @@ impl ServedConnection {
                     read.abort();
                 }
             }
-            Request::Heartbeat { status } => {
+            Request::Heartbeat { status: wants_status } => {
                 self.snapshots.forget_idle(world.mono());
-                self.heartbeat(status);
+                self.send_heartbeat(wants_status.then(|| self.engine_status()));
             }
         }
         Ok(())
@@ -179,7 +188,8 @@ impl ServedConnection {
         bytes: usize,
         response: impl Future<Output = Response> + Send + 'static,
     ) -> AbortHandle {
-        let done: BoxFuture<'static, Done> = Box::pin(async move { (id, bytes, response.await) });
+        let done: BoxFuture<'static, Done> =
+            Box::pin(async move { Done { id, bytes, response: response.await } });
         let (done, handle) = abortable(done);
         self.request_bytes += bytes;
         self.requests.push(done);
@@ -187,29 +197,31 @@ impl ServedConnection {
     }
 
     /// Queues the response of a finished request; a cancelled request has none.
-    fn finish(&mut self, done: Option<Done>) {
-        if let Some((id, bytes, response)) = done {
-            self.request_bytes -= bytes;
-            self.reads.remove(&id);
-            if let Response::CommitFailed { error: CommitError::Unavailable(why), .. } = &response
-                && why.starts_with(StoreFault::CLIENT_REFUSED)
-            {
-                self.refusal = Some(why.clone());
-            }
-            self.queue_response(&response);
+    fn finish(&mut self, done: Result<Done, Aborted>) {
+        let Ok(Done { id, bytes, response }) = done else { return };
+        self.request_bytes -= bytes;
+        self.reads.remove(&id);
+
+        // The engine judges only commits. From here on, the reads of this client are refused too.
+        if let Response::CommitFailed { error: CommitError::Unavailable(why), .. } = &response
+            && why.starts_with(StoreFault::CLIENT_REFUSED)
+        {
+            self.refusal = Some(why.clone());
         }
+        self.queue_response(&response);
     }
 
     fn queue_response(&self, response: &Response) {
         self.sender.push(|out| response.put(out));
     }
 
-    /// Sends a heartbeat. The engine's status is optional, since it may cost a disk query.
-    fn heartbeat(&self, status: bool) {
-        let status = status.then(|| {
-            let Status { durable, disk_bytes, failed, .. } = self.engine.status();
-            EngineStatus { durable, disk_bytes, failed }
-        });
+    /// May cost a disk query, so not every heartbeat has it.
+    fn engine_status(&self) -> EngineStatus {
+        let Status { durable, disk_bytes, failed, .. } = self.engine.status();
+        EngineStatus { durable, disk_bytes, failed }
+    }
+
+    fn send_heartbeat(&self, status: Option<EngineStatus>) {
         // Engines return their latest local snapshot without waiting.
         let revision = revision_of(&*self.engine).now_or_never().and_then(Result::ok).unwrap_or(0);
         let now =
