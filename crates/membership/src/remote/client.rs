@@ -55,9 +55,9 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Number of long-poll requests that wait on the other host for a connection to this process.
-const ACCEPTING: usize = 8;
+const ACCEPT_REQUESTS: usize = 8;
 /// Capacity of the queue of heartbeats for the other host.
-const QUEUE: usize = 256;
+const HEARTBEATS_QUEUED_MAX: usize = 256;
 
 /// The client of a store on another host, and of the processes on other hosts.
 pub(crate) struct RemoteStore {
@@ -68,14 +68,17 @@ pub(crate) struct RemoteStore {
     pub(crate) node: String,
     /// The folder with the proxy sockets.
     folder: PathBuf,
+    /// Empty while this process is not attached, and always in a process of a cluster node.
     attachment: ArcSwapOption<Attachment>,
     /// This host's token for a cluster, if it has one.
     credential: Option<HostCredential>,
+    /// Why the last attempt to attach again has failed, if it has.
     last_attempt: LastAttempt,
     /// By remote process: the token that stops its proxy sockets.
     processes: Mutex<HashMap<String, CancellationToken>>,
     refused_sockets: Arc<RefusedSockets>,
     world: Arc<dyn World>,
+    /// Cancelled by [`RemoteStore::close`]. An attachment's `detached` and `engine_closed`, and the proxies' tokens, are its children.
     stop: CancellationToken,
 }
 
@@ -88,9 +91,17 @@ struct Attachment {
     outgoing: mpsc::Sender<Bytes>,
     /// Cancelled when that host is about to stop.
     host_leaves: CancellationToken,
+    /// Ends the requests that wait there for connections to this process.
     detached: CancellationToken,
-    /// Ends the connections to its engine.
+    /// Ends the connections to its engine. During a move that is later than `detached`, so that reads can finish.
     engine_closed: CancellationToken,
+}
+
+/// The result of attaching.
+struct NewAttachment {
+    /// The response on which the host sends heartbeats.
+    heartbeats: Body,
+    attachment: Arc<Attachment>,
 }
 
 impl RemoteStore {
@@ -103,9 +114,6 @@ impl RemoteStore {
         refused_sockets: Arc<RefusedSockets>,
         world: Arc<dyn World>,
     ) -> Arc<Self> {
-        let attachment = ArcSwapOption::empty();
-        let processes = Mutex::default();
-        let stop = CancellationToken::new();
         let hosts = Arc::new(hosts);
         Arc::new(Self {
             locator: Locator::new(Arc::clone(&hosts), Arc::clone(&world)),
@@ -113,13 +121,13 @@ impl RemoteStore {
             direct,
             node,
             folder,
-            attachment,
+            attachment: ArcSwapOption::empty(),
             credential,
             last_attempt: LastAttempt::default(),
-            processes,
+            processes: Mutex::default(),
             refused_sockets,
             world,
-            stop,
+            stop: CancellationToken::new(),
         })
     }
 
@@ -153,11 +161,11 @@ impl RemoteStore {
         let addresses = host.addresses.clone();
         let mut renewal = None;
         let credential = token::of_cluster(host);
+
+        // This process proves who it is with the cluster's secret, the certificate of its pod, or one that it obtains now.
         let (mut hosts, direct) = if let Some(secret) = &host.secret {
-            (
-                StoreHosts::cluster(addresses, secret, Arc::clone(&world))?,
-                DirectTls::of_cluster(secret)?,
-            )
+            let hosts = StoreHosts::cluster(addresses, secret, Arc::clone(&world))?;
+            (hosts, DirectTls::of_cluster(secret)?)
         } else if let Some(pod) = pod {
             let (client, server) = pod.tls.configs()?;
             let hosts = StoreHosts::cluster_with(addresses, client.clone(), Arc::clone(&world))?;
@@ -180,13 +188,14 @@ impl RemoteStore {
             refused_sockets,
             world,
         );
-        binding::check_own(store.host().as_ref(), own_sockets.own())?;
+        binding::check_own(store.host_credential().as_ref(), own_sockets.own())?;
         if let Some(pod) = pod {
             store.keep_renewed(Arc::clone(pod));
         }
 
         let attached = store.attach_at_start(host, own_sockets).await?;
         let engine = SocketPath::of_folder(folder).listen()?;
+
         let stop = &store.stop;
         store.spawn(
             "store of another host",
@@ -226,9 +235,9 @@ impl RemoteStore {
         self: &Arc<Self>,
         host: &StoreHost,
         own_sockets: &Arc<PeerSockets>,
-    ) -> io::Result<Option<(Body, Arc<Attachment>)>> {
+    ) -> io::Result<Option<NewAttachment>> {
         let begun = self.world.mono();
-        let mut reported = false;
+        let mut is_reported = false;
         loop {
             let error = match self.attach(own_sockets).await {
                 Ok(attached) => return Ok(Some(attached)),
@@ -247,6 +256,7 @@ impl RemoteStore {
                     .check_expiry(self.world.wall())
                     .map_err(|refused| io::Error::other(refused.explained()))?;
             }
+
             if !is_denied && waited >= START_DELAY {
                 tracing::warn!(
                     "starting without the store {host}, until it can be reached: {error}"
@@ -258,24 +268,27 @@ impl RemoteStore {
             if waited >= CONNECT_TIMEOUT {
                 return Err(io::Error::other(absence.to_string()));
             }
-            if !std::mem::replace(&mut reported, true) {
+            if !is_reported {
+                is_reported = true;
                 tracing::warn!("waiting for the store {host}: {absence}");
             }
             self.world.sleep(RETRY_DELAY).await;
         }
     }
 
-    /// The token of this host, if it has one.
-    fn host(&self) -> Option<HostCredential> {
-        self.credential
-            .clone()
-            .or_else(|| self.direct.callers.workload.as_ref()?.credentials().host())
+    /// The token of this host, or else the one that its certificate has.
+    fn host_credential(&self) -> Option<HostCredential> {
+        match &self.credential {
+            Some(credential) => Some(credential.clone()),
+            None => self.direct.callers.workload.as_ref()?.credentials().host(),
+        }
     }
 
     /// The name or address at which other hosts reach this one; `None` while this process is not attached.
     pub(crate) fn own_host(&self) -> Option<String> {
         if !self.node.is_empty() {
-            return Some(host_and_port(&self.node).0);
+            let (host, _) = host_and_port(&self.node);
+            return Some(host);
         }
         Some(self.attachment.load().as_ref()?.own_ip?.to_string())
     }
@@ -286,21 +299,17 @@ impl RemoteStore {
         until: &CancellationToken,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        drop(
-            self.world
-                .spawn(name, Box::pin(until.clone().run_until_cancelled_owned(work).map(drop))),
-        );
+        let task = until.clone().run_until_cancelled_owned(work).map(drop);
+        drop(self.world.spawn(name, Box::pin(task)));
     }
 
-    async fn attach(
-        self: &Arc<Self>,
-        own_sockets: &Arc<PeerSockets>,
-    ) -> io::Result<(Body, Arc<Attachment>)> {
+    async fn attach(self: &Arc<Self>, own_sockets: &Arc<PeerSockets>) -> io::Result<NewAttachment> {
         let host = self.hosts.any().await?;
-        let (outgoing, outgoing_queue) = mpsc::channel(QUEUE);
+        let (outgoing, outgoing_queue) = mpsc::channel(HEARTBEATS_QUEUED_MAX);
         let path = format!("attach/{}", own_sockets.own());
         let response =
             self.hosts.send(&host, Method::POST, &path, streams::queued(outgoing_queue)).await?;
+
         let own_ip = resolve(&host, &*self.world).await.into_iter().flatten().find_map(own_ip);
         let attachment = Arc::new(Attachment {
             host,
@@ -311,20 +320,20 @@ impl RemoteStore {
             engine_closed: self.stop.child_token(),
         });
 
-        for _ in 0..ACCEPTING {
+        for _ in 0..ACCEPT_REQUESTS {
             let accepting =
                 Arc::clone(self).accept(attachment.host.clone(), Arc::clone(own_sockets));
             self.spawn("connections from another host", &attachment.detached, accepting);
         }
         self.attachment.store(Some(Arc::clone(&attachment)));
-        Ok((response.into_body(), attachment))
+        Ok(NewAttachment { heartbeats: response.into_body(), attachment })
     }
 
     /// Receives the heartbeats of the other host, and attaches again whenever the connection is lost or another
     /// host can serve and this one cannot.
     async fn stay_attached(
         self: Arc<Self>,
-        mut attached: Option<(Body, Arc<Attachment>)>,
+        mut attached: Option<NewAttachment>,
         own_sockets: Arc<PeerSockets>,
     ) {
         let sender = UnixDatagram::unbound()
@@ -345,7 +354,7 @@ impl RemoteStore {
             streams::IDLE_TIMEOUT
         };
         loop {
-            let (from, attachment) = match attached.take() {
+            let NewAttachment { heartbeats, attachment } = match attached.take() {
                 Some(attached) => attached,
                 None => self.attach_again(&own_sockets).await,
             };
@@ -354,7 +363,7 @@ impl RemoteStore {
                 biased;
                 () = self.stop.cancelled() => return,
                 () = attachment.host_leaves.cancelled() => tracing::info!(host, "the host of the store stops; moving to another one"),
-                _ = streams::exchange_heartbeats(from, outgoing, on_heartbeat, timeout, &*self.world, &self.stop) => {
+                _ = streams::exchange_heartbeats(heartbeats, outgoing, on_heartbeat, timeout, &*self.world, &self.stop) => {
                     tracing::warn!(host, "the host of the store does not answer; connecting again");
                     self.hosts.reconnect(host);
                 }
@@ -362,8 +371,10 @@ impl RemoteStore {
                     tracing::warn!(host, "the host of the store cannot serve; moving to another one");
                 }
             }
+
             self.attachment.store(None);
             detached.cancel();
+            // During a move, `move_to_another_host` closes the engine, once its reads have ended.
             if !attachment.host_leaves.is_cancelled() {
                 attachment.engine_closed.cancel();
             }
@@ -388,17 +399,18 @@ impl RemoteStore {
             .unwrap_or_default();
     }
 
-    async fn attach_again(
-        self: &Arc<Self>,
-        own_sockets: &Arc<PeerSockets>,
-    ) -> (Body, Arc<Attachment>) {
+    async fn attach_again(self: &Arc<Self>, own_sockets: &Arc<PeerSockets>) -> NewAttachment {
         loop {
             let attached = self.attach(own_sockets).await;
-            let absence = |error| Absence::after(error, self.host().as_ref(), self.world.wall());
+            let absence =
+                |error| Absence::after(error, self.host_credential().as_ref(), self.world.wall());
             self.last_attempt.set(attached.as_ref().err().map(absence));
-            if let Ok((heartbeats, attachment)) = attached {
-                tracing::info!(host = attachment.host, "the host of the store answers again");
-                return (heartbeats, attachment);
+            if let Ok(attached) = attached {
+                tracing::info!(
+                    host = attached.attachment.host,
+                    "the host of the store answers again"
+                );
+                return attached;
             }
             self.world.sleep(RETRY_DELAY).await;
         }
@@ -436,50 +448,46 @@ impl RemoteStore {
     }
 
     async fn tunnel(&self, connection: UnixStream, process: Option<&str>) -> io::Result<()> {
-        let (out, mut into) = streams::split_if_same_user(connection)?;
-        let mut out = streams::read(out, &self.stop).boxed().peekable();
+        let (from_local, mut to_local) = streams::split_if_same_user(connection)?;
+        let mut outgoing = streams::read(from_local, &self.stop).boxed().peekable();
+
         if let Some(process) = process {
-            let confirm = Pin::new(&mut out)
+            // The proxy accepts a connection before the other host is reached, so a caller can ask to be told when it is.
+            let confirm = Pin::new(&mut outgoing)
                 .next_if(|first| first.as_ref().is_ok_and(|bytes| **bytes == [PeerApp::CONFIRM]));
             let wants_confirmation = confirm.await.is_some();
-            let response = self.locator.post_to(PROCESSES, process, streams::body_of(out)).await?;
+            let response =
+                self.locator.post_to(PROCESSES, process, streams::body_of(outgoing)).await?;
             if wants_confirmation {
-                into.write_u8(PeerApp::CONFIRM).await?;
+                to_local.write_u8(PeerApp::CONFIRM).await?;
             }
-            return streams::write(response.into_body(), into, Ok).await;
+            return streams::write(response.into_body(), to_local, Ok).await;
         }
 
-        let out = streams::body_of(out);
+        let outgoing = streams::body_of(outgoing);
         let attachment = self.attachment.load_full().ok_or(io::ErrorKind::NotConnected)?;
-        let response = self.hosts.send(&attachment.host, Method::POST, "engine", out).await?;
-        let written = attachment.engine_closed.run_until_cancelled(streams::write(
-            response.into_body(),
-            into,
-            Ok,
-        ));
-        written.await.unwrap_or(Ok(()))
+        let response = self.hosts.send(&attachment.host, Method::POST, "engine", outgoing).await?;
+        let writing = streams::write(response.into_body(), to_local, Ok);
+        attachment.engine_closed.run_until_cancelled(writing).await.unwrap_or(Ok(()))
     }
 
     /// Accepts, one at a time, the connections that processes on `host` make to this process.
     async fn accept(self: Arc<Self>, host: String, own_sockets: Arc<PeerSockets>) {
         let path = format!("accept/{}", own_sockets.own());
         loop {
-            let (give, take) = oneshot::channel();
+            // The body of the request is what the local connection sends. Nothing is sent before there is one.
+            let (connected, until_connected) = oneshot::channel();
             let stop = self.stop.clone();
-            // Nothing is sent before there is a connection.
-            let out = stream::once(take).filter_map(async |out| out.ok());
-            let out = streams::body_of(out.flat_map(move |out| streams::read(out, &stop).boxed()));
-            let accepted = match self
-                .hosts
-                .send_with_timeouts(
-                    &host,
-                    Method::POST,
-                    &path,
-                    out,
-                    Timeouts::stream(Duration::MAX),
-                )
-                .await
-            {
+            let from_local = stream::once(until_connected).filter_map(async |half| half.ok());
+            let outgoing = streams::body_of(
+                from_local.flat_map(move |half| streams::read(half, &stop).boxed()),
+            );
+
+            // The response begins when a process connects, which may be never.
+            let timeouts = Timeouts::stream(Duration::MAX);
+            let accepting =
+                self.hosts.send_with_timeouts(&host, Method::POST, &path, outgoing, timeouts);
+            let accepted = match accepting.await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection from another host");
@@ -492,12 +500,12 @@ impl RemoteStore {
             let world = Arc::clone(&self.world);
             self.spawn("connection from another host", &self.stop, async move {
                 let joined = async {
-                    let (out, into) =
+                    let (from_local, to_local) =
                         streams::split_if_same_user(UnixStream::connect(socket?).await?)?;
-                    drop(give.send(out));
+                    drop(connected.send(from_local));
 
-                    let mut from = accepted.into_body();
-                    let written = streams::write(&mut from, into, Ok).await;
+                    let mut incoming = accepted.into_body();
+                    let written = streams::write(&mut incoming, to_local, Ok).await;
                     if written
                         .as_ref()
                         .is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
@@ -523,18 +531,18 @@ impl RemoteStore {
 
         let Open { http, heartbeats } =
             PeerSockets::new(&self.folder, process.to_owned()).open()?;
-        let end = self.stop.child_token();
+        let closed = self.stop.child_token();
         self.spawn(
             "socket of another host",
-            &end,
+            &closed,
             Arc::clone(self).proxy(http, Some(process.to_owned())),
         );
         self.spawn(
             "heartbeats for another host",
-            &end,
+            &closed,
             Arc::clone(self).proxy_heartbeats(heartbeats, process.to_owned()),
         );
-        processes.insert(process.to_owned(), end);
+        processes.insert(process.to_owned(), closed);
         Ok(())
     }
 
@@ -549,6 +557,7 @@ impl RemoteStore {
                 || self.attachment.load_full().map(|attachment| attachment.outgoing.clone());
             return streams::forward_heartbeats(heartbeats, process, outgoing).await;
         }
+
         let mut message = [0; HEARTBEAT_BYTES_MAX];
         while let Ok(length) = heartbeats.recv(&mut message).await {
             let heartbeat = body::full(Bytes::copy_from_slice(&message[..length]));
@@ -576,8 +585,8 @@ impl RemoteStore {
     /// Closes the proxy sockets of `process`.
     pub(crate) fn forget(&self, process: &str) {
         let mut processes = self.processes.lock();
-        if let Some(end) = processes.remove(process) {
-            end.cancel();
+        if let Some(closed) = processes.remove(process) {
+            closed.cancel();
             PeerSockets::new(&self.folder, process.to_owned()).close();
         }
         self.locator.forget(process);
