@@ -75,6 +75,13 @@ struct Effort {
     rounded_in_parsing: Vec<u64>,
 }
 
+/// A value in a branch of a union that it fits.
+struct Candidate {
+    value: Avro,
+    /// How many of its numbers lose digits in that branch.
+    rounded: usize,
+}
+
 /// Why a schema cannot be used, or a value does not fit it.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AvroError {
@@ -114,10 +121,14 @@ impl Codec {
         form: JsonForm,
     ) -> Result<Self, AvroError> {
         apache_avro::util::max_allocation_bytes(DECODED_BYTES_MAX);
+
+        // The order of the references matters only if they define a name twice.
         let reversed: Vec<_> = references.iter().rev().cloned().collect();
         let first = library_schema(schema, references)?;
-        let last = library_schema(schema, &reversed).ok().filter(|last| *last != first);
-        let alternative = last.and_then(|last| Self::of(last, form).ok()).map(Box::new);
+        let alternative = match library_schema(schema, &reversed) {
+            Ok(last) if last != first => Self::of(last, form).ok().map(Box::new),
+            _ => None,
+        };
         Ok(Self { alternative, ..Self::of(first, form)? })
     }
 
@@ -133,10 +144,9 @@ impl Codec {
 
     pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, AvroError> {
         let datum = self.write(json)?;
-        if self
-            .alternative
-            .as_ref()
-            .is_some_and(|other| !other.write(json).is_ok_and(|written| written == datum))
+        // A reader may take either definition, so the datum must be the same under both.
+        if let Some(alternative) = &self.alternative
+            && !alternative.write(json).is_ok_and(|written| written == datum)
         {
             return Err(AvroError::DefinitionsDiffer);
         }
@@ -151,7 +161,7 @@ impl Codec {
         }
 
         let place = Place { holder: &self.root, form: self.form, depth: 1 };
-        let value = self.avro(&self.schema, &json, place, &mut effort)?;
+        let value = self.avro_value(&self.schema, &json, place, &mut effort)?;
         // Confluent's serializers write a value that is nothing but bytes without its length.
         if let (Schema::Bytes, Avro::Bytes(bytes)) = (&self.schema, &value) {
             return Ok(bytes.clone());
@@ -162,13 +172,15 @@ impl Codec {
 
     pub(super) fn decode(&self, mut datum: &[u8]) -> Result<Vec<u8>, AvroError> {
         let Some(alternative) = &self.alternative else { return self.read(&mut datum) };
-        let whole = |codec: &Self| {
+
+        // Bytes that are left over show that the writer took the other definition.
+        let read_whole = |codec: &Self| {
             let mut rest = datum;
             let json = codec.read(&mut rest).ok()?;
             rest.is_empty().then_some(json)
         };
 
-        whole(self).or_else(|| whole(alternative)).ok_or(AvroError::FitsNeitherDefinition)
+        read_whole(self).or_else(|| read_whole(alternative)).ok_or(AvroError::FitsNeitherDefinition)
     }
 
     fn read(&self, datum: &mut &[u8]) -> Result<Vec<u8>, AvroError> {
@@ -178,7 +190,7 @@ impl Codec {
             let reader = GenericDatumReader::builder(&self.schema).build()?;
             reader.read_value(datum)?
         };
-        Ok(self.json(&self.root, &self.schema, value)?.to_string().into_bytes())
+        Ok(self.json_value(&self.root, &self.schema, value)?.to_string().into_bytes())
     }
 
     fn resolved<'a>(&'a self, schema: &'a Schema) -> &'a Schema {
@@ -203,7 +215,7 @@ impl Codec {
     }
 
     /// `json` as a value of `schema`.
-    fn avro(
+    fn avro_value(
         &self,
         schema: &Schema,
         json: &Json,
@@ -216,26 +228,31 @@ impl Codec {
         if depth > DEPTH_MAX || effort.steps > STEPS_MAX {
             return Err(AvroError::TooComplex);
         }
+
         if let Some(decimal) = self.amount_type(place.holder, schema, form) {
             let bytes = decimal.encode(json, &effort.rounded_in_parsing)?;
             let is_fixed = !matches!(schema, Schema::Bytes);
             return Ok(if is_fixed { Avro::Fixed(bytes.len(), bytes) } else { Avro::Bytes(bytes) });
         }
 
-        let mut inner = |holder: &Attributes, schema: &Schema, json: &Json, form: JsonForm| {
+        let mut nested = |holder: &Attributes, schema: &Schema, json: &Json, form: JsonForm| {
             let value =
-                self.avro(schema, json, Place { holder, form, depth: depth + 1 }, effort)?;
-            if form.decimals == Decimals::Bytes { unmistakable(holder, value) } else { Ok(value) }
+                self.avro_value(schema, json, Place { holder, form, depth: depth + 1 }, effort)?;
+            if form.decimals == Decimals::Bytes {
+                refuse_text_like(holder, value)
+            } else {
+                Ok(value)
+            }
         };
         let value = match (self.resolved(schema), json) {
             (Schema::Array(array), Json::Array(items)) => {
                 let items =
-                    items.iter().map(|item| inner(&array.attributes, &array.items, item, form));
+                    items.iter().map(|item| nested(&array.attributes, &array.items, item, form));
                 Some(Avro::Array(items.collect::<Result<_, _>>()?))
             }
             (Schema::Map(map), Json::Object(members)) => {
                 let members = members.iter().map(|(key, member)| {
-                    Ok((key.clone(), inner(&map.attributes, &map.types, member, form)?))
+                    Ok((key.clone(), nested(&map.attributes, &map.types, member, form)?))
                 });
                 Some(Avro::Map(members.collect::<Result<_, AvroError>>()?))
             }
@@ -249,9 +266,9 @@ impl Codec {
                 let fields = record.fields.iter().map(|field| {
                     let holder = &field.custom_attributes;
                     let value = match (members.get(&field.name), holder.get(DEFAULT)) {
-                        (Some(member), _) => inner(holder, &field.schema, member, form),
+                        (Some(member), _) => nested(holder, &field.schema, member, form),
                         (None, Some(default)) => {
-                            inner(holder, &field.schema, default, JsonForm::default())
+                            nested(holder, &field.schema, default, JsonForm::default())
                         }
                         (None, None) => Err(AvroError::Missing),
                     };
@@ -265,16 +282,17 @@ impl Codec {
                 Some(Avro::Record(fields.collect::<Result<_, AvroError>>()?))
             }
             (Schema::Union(union), _) => {
-                self.branch(union, json, Place { depth: depth + 1, ..place }, effort)?
+                self.union_value(union, json, Place { depth: depth + 1, ..place }, effort)?
             }
             (other, _) => scalar(other, json),
         };
+
         effort.rounded += usize::from(value.as_ref().is_some_and(|value| is_rounded(value, json)));
         value.ok_or_else(|| AvroError::WrongType(type_name(schema)))
     }
 
     /// `json` in the first branch of `union` that rounds the fewest of its numbers.
-    fn branch(
+    fn union_value(
         &self,
         union: &UnionSchema,
         json: &Json,
@@ -284,62 +302,68 @@ impl Codec {
         let is_wrapped = place.form.is_avro_json && !json.is_null();
         let is_amount =
             |branch: &Schema| self.amount_type(place.holder, branch, place.form).is_some();
+
+        // Bare text such as "12" can be an amount or a string, and a guess would change its meaning.
         if !is_wrapped && json.is_string() && union.variants().iter().any(is_amount) {
             let fitting = union
                 .variants()
                 .iter()
-                .filter(|variant| self.avro(variant, json, place, effort).is_ok());
+                .filter(|variant| self.avro_value(variant, json, place, effort).is_ok());
             let (amounts, others): (Vec<_>, Vec<_>) =
                 fitting.partition(|variant| is_amount(variant));
             if !amounts.is_empty() && !others.is_empty() {
                 return Err(DecimalError::Ambiguous.into());
             }
         }
-        let before = effort.rounded;
-        let mut best = None::<(usize, Avro)>;
+
+        // Each branch counts its rounded numbers from zero, and only the count of the chosen one is kept.
+        let rounded_before = effort.rounded;
+        let mut best = None::<Candidate>;
 
         // Why a decimal or an optional value does not fit says more than a list of the branches.
         let is_optional = union.is_nullable() && union.variants().len() == 2;
         let mut refusal = None;
         for (index, branch) in branches(union) {
             let json = if is_wrapped { unwrapped(json, branch) } else { Some(json) };
+            let Some(json) = json else { continue };
+
             effort.rounded = 0;
-            match json.map(|json| self.avro(branch, json, place, effort)) {
-                Some(Ok(value))
-                    if best.as_ref().is_none_or(|(rounded, _)| effort.rounded < *rounded) =>
-                {
-                    best = Some((effort.rounded, Avro::Union(index, Box::new(value))));
+            match self.avro_value(branch, json, place, effort) {
+                Ok(value) if best.as_ref().is_none_or(|best| effort.rounded < best.rounded) => {
+                    let value = Avro::Union(index, Box::new(value));
+                    best = Some(Candidate { value, rounded: effort.rounded });
                     if effort.rounded == 0 {
                         break;
                     }
                 }
-                Some(Err(why))
-                    if is_amount(branch) || is_optional && !matches!(branch, Schema::Null) =>
-                {
-                    refusal = Some(why)
+                Err(why) if is_amount(branch) || is_optional && !matches!(branch, Schema::Null) => {
+                    refusal = Some(why);
                 }
                 _ => {}
             }
         }
 
-        effort.rounded = before + best.as_ref().map_or(0, |(rounded, _)| *rounded);
+        effort.rounded = rounded_before + best.as_ref().map_or(0, |best| best.rounded);
         match (best, refusal) {
+            (Some(best), _) => Ok(Some(best.value)),
             (None, Some(why)) => Err(why),
-            (best, _) => Ok(best.map(|(_, value)| value)),
+            (None, None) => Ok(None),
         }
     }
 
     /// The JSON of a value in a field, array or map with the attributes `holder`.
-    fn held(
+    fn member_json(
         &self,
         holder: &Attributes,
         schema: &Schema,
         value: Avro,
     ) -> Result<Json, DecimalError> {
-        let mut json = self.json(holder, schema, padded(holder, value))?;
+        let mut json = self.json_value(holder, schema, pad_text_like(holder, value))?;
         if !self.form.is_avro_json {
             return Ok(json);
         }
+
+        // Dapr names some branches with their logical type, as in `long.timestamp-millis`.
         let names = holder.get(BRANCHES).and_then(Json::as_array);
         for name in names.into_iter().flatten().filter_map(Json::as_str) {
             let (plain, _) = name.split_once('.').unwrap_or_default();
@@ -350,7 +374,7 @@ impl Codec {
         Ok(json)
     }
 
-    fn json(
+    fn json_value(
         &self,
         holder: &Attributes,
         schema: &Schema,
@@ -363,27 +387,30 @@ impl Codec {
                     None => Ok(Json::String(bytes.into_iter().map(char::from).collect())),
                 }
             }
-            (_, Avro::Float(number)) => Ok(float(widened(number))),
-            (_, Avro::Double(number)) => Ok(float(number)),
+            (_, Avro::Float(number)) => Ok(float_json(widened(number))),
+            (_, Avro::Double(number)) => Ok(float_json(number)),
             (Schema::Array(array), Avro::Array(items)) => items
                 .into_iter()
-                .map(|item| self.held(&array.attributes, &array.items, item))
+                .map(|item| self.member_json(&array.attributes, &array.items, item))
                 .collect(),
             (Schema::Map(map), Avro::Map(members)) => members
                 .into_iter()
-                .map(|(key, value)| Ok((key, self.held(&map.attributes, &map.types, value)?)))
+                .map(|(key, value)| {
+                    Ok((key, self.member_json(&map.attributes, &map.types, value)?))
+                })
                 .collect(),
             (Schema::Record(record), Avro::Record(values)) => {
                 let fields = record.fields.iter().zip(values);
                 fields
                     .map(|(field, (name, value))| {
-                        Ok((name, self.held(&field.custom_attributes, &field.schema, value)?))
+                        let holder = &field.custom_attributes;
+                        Ok((name, self.member_json(holder, &field.schema, value)?))
                     })
                     .collect()
             }
             (Schema::Union(union), Avro::Union(index, value)) => {
                 let branch = union.variants().get(index as usize).unwrap_or(&Schema::Null);
-                let json = self.json(holder, branch, *value)?;
+                let json = self.json_value(holder, branch, *value)?;
                 let is_wrapped = self.form.is_avro_json && !json.is_null();
                 Ok(if is_wrapped { json!({ type_name(branch): json }) } else { json })
             }
@@ -400,17 +427,21 @@ fn scalar(schema: &Schema, json: &Json) -> Option<Avro> {
     match (schema, json) {
         (Schema::Null, Json::Null) => Some(Avro::Null),
         (Schema::Boolean, _) => json.as_bool().map(Avro::Boolean),
-        (Schema::Int, _) => json.as_i64().and_then(|n| n.try_into().ok()).map(Avro::Int),
+        (Schema::Int, _) => i32::try_from(json.as_i64()?).ok().map(Avro::Int),
         (Schema::Long, _) => json.as_i64().map(Avro::Long),
-        (Schema::Float, _) => double(json)
-            .filter(|number| (*number as f32).is_finite() == number.is_finite())
-            .map(|number| Avro::Float(number as f32)),
-        (Schema::Double, _) => double(json).map(Avro::Double),
+        (Schema::Float, _) => {
+            let number = as_double(json)?;
+            let narrowed = number as f32;
+            // A number may lose digits, but must not become infinite.
+            (narrowed.is_finite() == number.is_finite()).then_some(Avro::Float(narrowed))
+        }
+        (Schema::Double, _) => as_double(json).map(Avro::Double),
         (Schema::String, _) => json.as_str().map(Avro::from),
         (Schema::Bytes, Json::String(text)) => bytes(text).map(Avro::Bytes),
-        (Schema::Fixed(fixed), Json::String(text)) => bytes(text)
-            .filter(|content| content.len() == fixed.size)
-            .map(|content| Avro::Fixed(fixed.size, content)),
+        (Schema::Fixed(fixed), Json::String(text)) => {
+            let content = bytes(text)?;
+            (content.len() == fixed.size).then_some(Avro::Fixed(fixed.size, content))
+        }
         (Schema::Enum(enumeration), Json::String(text)) => {
             let matching = (0..).zip(&enumeration.symbols).find(|(_, symbol)| *symbol == text);
             matching.map(|(index, symbol)| Avro::Enum(index, symbol.clone()))
@@ -427,7 +458,7 @@ fn unwrapped<'a>(json: &'a Json, branch: &Schema) -> Option<&'a Json> {
     members.find(|(key, _)| **key == name || is_logical(key)).map(|(_, inner)| inner)
 }
 
-fn double(json: &Json) -> Option<f64> {
+fn as_double(json: &Json) -> Option<f64> {
     let named = || NOT_FINITE.iter().find(|(name, _)| json == name).map(|(_, number)| *number);
     json.as_f64().or_else(named)
 }
@@ -448,16 +479,16 @@ fn is_rounded(value: &Avro, json: &Json) -> bool {
         || json.as_f64().is_some_and(|written| written.to_bits() != kept.to_bits())
 }
 
-fn float(number: f64) -> Json {
+fn float_json(number: f64) -> Json {
     let is_same = |other: f64| other == number || other.is_nan() && number.is_nan();
     let named = NOT_FINITE.iter().find(|(_, other)| is_same(*other));
     named.map_or_else(|| number.into(), |(name, _)| (*name).into())
 }
 
 /// The bytes of `value`, if it is a decimal that reads like `12.34`. `holder` are the attributes of its field, array or map.
-fn like_text<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec<u8>> {
+fn text_like_decimal<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec<u8>> {
     match value {
-        Avro::Union(_, inner) => like_text(holder, inner),
+        Avro::Union(_, inner) => text_like_decimal(holder, inner),
         Avro::Bytes(bytes) if holder.contains_key(DECIMAL) => {
             let text = std::str::from_utf8(bytes).ok()?;
             let (whole, fraction) = text.strip_prefix('-').unwrap_or(text).split_once('.')?;
@@ -470,16 +501,16 @@ fn like_text<'a>(holder: &Attributes, value: &'a mut Avro) -> Option<&'a mut Vec
 }
 
 /// Refuses a decimal that was probably meant as text.
-fn unmistakable(holder: &Attributes, mut value: Avro) -> Result<Avro, AvroError> {
-    if like_text(holder, &mut value).is_some() {
+fn refuse_text_like(holder: &Attributes, mut value: Avro) -> Result<Avro, AvroError> {
+    if text_like_decimal(holder, &mut value).is_some() {
         return Err(AvroError::DecimalAsText);
     }
     Ok(value)
 }
 
-/// `value` in a form that [`unmistakable`] accepts.
-fn padded(holder: &Attributes, mut value: Avro) -> Avro {
-    if let Some(bytes) = like_text(holder, &mut value) {
+/// `value` in a form that [`refuse_text_like`] accepts.
+fn pad_text_like(holder: &Attributes, mut value: Avro) -> Avro {
+    if let Some(bytes) = text_like_decimal(holder, &mut value) {
         bytes.insert(0, 0);
     }
     value
@@ -489,8 +520,10 @@ fn padded(holder: &Attributes, mut value: Avro) -> Avro {
 /// of its digits.
 fn branches(union: &UnionSchema) -> impl Iterator<Item = (u32, &Schema)> {
     let mut indexed: Vec<_> = (0..).zip(union.variants()).collect();
-    indexed.sort_by_key(|(_, branch)| {
-        (matches!(branch, Schema::Float), matches!(branch, Schema::Double))
+    indexed.sort_by_key(|(_, branch)| match branch {
+        Schema::Float => 2,
+        Schema::Double => 1,
+        _ => 0,
     });
     indexed.into_iter()
 }

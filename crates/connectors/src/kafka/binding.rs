@@ -45,25 +45,28 @@ pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Resul
     let cluster = Cluster::open(settings, context)?;
     let registry = cluster.registry(settings.text(SCHEMA_TYPE));
     let registry = registry.map_err(|why| settings.unusable(SCHEMA_TYPE, &why.to_string()))?;
+
     let group = cluster.options.group.as_deref().or(settings.text("consumerID"));
     let group = group.unwrap_or(&context.app_id).to_owned();
-    let retries = settings.switch("consumeRetryEnabled")?.unwrap_or(true);
+    let has_retries = settings.switch("consumeRetryEnabled")?.unwrap_or(true);
     let retry_delay = time(settings, "consumeRetryInterval", Duration::from_millis(1))?;
     let names = settings.text("topics").unwrap_or_default().split(',').map(str::trim);
     let topics: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+
     let output = settings.text("publishTopic").map(|topic| {
         let writer = Writer { cluster: Arc::clone(&cluster), topic: topic.trim().to_owned() };
         Arc::new(writer) as Arc<dyn Output>
     });
+
     let input = (!topics.is_empty()).then(|| {
-        let retry_delay = retries.then_some(retry_delay.unwrap_or(RETRY_DELAY));
+        let retry_delay = has_retries.then_some(retry_delay.unwrap_or(RETRY_DELAY));
         Arc::new(Topics {
             cluster,
             registry,
             topics,
             group,
             retry_delay,
-            tried: AtomicUsize::new(0),
+            topics_tried: AtomicUsize::new(0),
         }) as Arc<dyn Input>
     });
     Ok(Binding { output, input })
@@ -106,6 +109,14 @@ impl Output for Writer {
     }
 }
 
+/// A message whose handling has ended.
+struct Handled {
+    lane: Option<u64>,
+    /// What it counted towards [`HELD_BYTES_MAX`].
+    bytes: usize,
+    outcome: Result<(), ConnectorError>,
+}
+
 /// Reads topics.
 struct Topics {
     cluster: Arc<Cluster>,
@@ -115,12 +126,13 @@ struct Topics {
     /// Delay before a redelivery; `None` if retries are off.
     retry_delay: Option<Duration>,
     /// For how many topics the first attempt to read has ended.
-    tried: AtomicUsize,
+    topics_tried: AtomicUsize,
 }
 
 impl Input for Topics {
     fn is_starting(&self) -> bool {
-        let is_untried = self.tried.load(Ordering::Acquire) < self.topics.len();
+        let is_untried = self.topics_tried.load(Ordering::Acquire) < self.topics.len();
+        // A group that starts at the oldest message misses none, whenever it first reads.
         !self.cluster.options.from_oldest
             && (is_untried || self.cluster.is_storing_first_position())
     }
@@ -141,7 +153,7 @@ impl Topics {
             let opened =
                 reader::open(&self.cluster, topic, &self.group, self.registry.clone()).await;
             if std::mem::take(&mut is_first) {
-                self.tried.fetch_add(1, Ordering::Release);
+                self.topics_tried.fetch_add(1, Ordering::Release);
             }
 
             let why = match opened {
@@ -158,6 +170,7 @@ impl Topics {
                 handler.until_ready().await;
                 continue;
             };
+
             tracing::warn!(component, topic, why, "not reading; trying again until it works");
             handler.report_stall(&why);
             self.cluster.context.world.sleep(REOPEN_DELAY).await;
@@ -169,25 +182,30 @@ impl Topics {
     async fn deliver(&self, reader: &dyn Reader, handler: &dyn Handler) -> Option<ConnectorError> {
         let ending = &CancellationToken::new();
         let mut gone = Box::pin(until_gone(&*self.cluster.context.world, handler));
+
         // The messages that wait, for each partition that has one in `handling`.
         let mut lanes: BTreeMap<Option<u64>, VecDeque<Received>> = BTreeMap::new();
         let mut handling = FuturesUnordered::new();
-        let mut held = 0;
+        let mut held_bytes = 0;
         let weight = |message: &Received| message.data.len().max(MESSAGE_BYTES_MIN);
         let handle = |message: Received| async move {
-            (message.lane, weight(&message), self.handle(message, reader, handler, ending).await)
+            let lane = message.lane;
+            let bytes = weight(&message);
+            let outcome = self.handle(message, reader, handler, ending).await;
+            Handled { lane, bytes, outcome }
         };
+
         let world = &*self.cluster.context.world;
         let mut reading = reader.next(READ_MAX);
         let mut stall_check = world.sleep(STALL_INTERVAL);
         let why = loop {
             tokio::select! {
                 biased;
-                Some((lane, bytes, settled)) = handling.next() => {
-                    if let Err(why) = settled {
+                Some(Handled { lane, bytes, outcome }) = handling.next() => {
+                    if let Err(why) = outcome {
                         break Some(why);
                     }
-                    held -= bytes;
+                    held_bytes -= bytes;
                     match lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
                         Some(message) => handling.push(handle(message)),
                         None => drop(lanes.remove(&lane)),
@@ -200,13 +218,13 @@ impl Topics {
                         handler.report_stall(why);
                     }
                 }
-                read = &mut reading, if held < HELD_BYTES_MAX => {
+                read = &mut reading, if held_bytes < HELD_BYTES_MAX => {
                     let messages = match read {
                         Ok(messages) => messages,
                         Err(why) => break Some(why),
                     };
                     for message in messages {
-                        held += weight(&message);
+                        held_bytes += weight(&message);
                         if let Some(waiting) = lanes.get_mut(&message.lane) {
                             waiting.push_back(message);
                         } else {
@@ -218,6 +236,8 @@ impl Topics {
                 }
             }
         };
+
+        // Calls of the app that have begun run to their end, so that their messages can be settled. No others begin.
         ending.cancel();
         while handling.next().await.is_some() {}
         why
@@ -233,8 +253,11 @@ impl Topics {
     ) -> Result<(), ConnectorError> {
         let world = &*self.cluster.context.world;
         let receipt = message.receipt;
+
+        // A redriven dead letter is for the group that gave up on it. The others have had it, and only settle it.
         let is_for_others =
             message.metadata.remove(REDRIVE_GROUP).is_some_and(|group| group != self.group);
+
         let first_pause = self.retry_delay.unwrap_or(RETRY_DELAY);
         let mut backoff = LoopBackoff::new(first_pause, RETRY_DELAY_MAX.max(first_pause));
         loop {
@@ -242,9 +265,12 @@ impl Topics {
             if ready.is_none() || !reader.begin(receipt) {
                 return Ok(());
             }
-            if is_for_others || self.attempt(&message, handler, backoff.failures() == 0).await {
+
+            let is_first = backoff.failures() == 0;
+            if is_for_others || self.attempt(&message, handler, is_first).await {
                 return reader.settle(vec![receipt]).await;
             }
+
             reader.put_off(receipt);
             ending.run_until_cancelled(world.sleep(backoff.fail())).await;
             self.decode_again(&mut message).await;

@@ -84,7 +84,7 @@ impl Link {
             let new = Trouble::of(line);
             let mut last = self.trouble.lock();
             let hides = |(at, old): &(Mono, Trouble)| {
-                old.is_telling && !new.is_telling && now.since(*at) < TROUBLE_LASTS
+                old.points_to_setting && !new.points_to_setting && now.since(*at) < TROUBLE_LASTS
             };
             if !last.as_ref().is_some_and(hides) {
                 *last = Some((now, new));

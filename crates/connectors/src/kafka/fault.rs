@@ -4,8 +4,10 @@ use super::offsets::PartitionId;
 use outrigger_events::PublishError;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 
-const TOPIC: &str =
+const NO_SUCH_TOPIC: &str =
     "has no such topic: create it, or let the brokers do so (auto.create.topics.enable)";
+const NO_ANSWER: &str =
+    "did not answer in time: check that the brokers run, and have space in their log.dirs";
 /// The code for a topic that has been deleted and created again.
 pub(super) const RECREATED: Code = Code::UnknownTopicId;
 
@@ -23,20 +25,19 @@ pub(super) struct KafkaFault {
 impl KafkaFault {
     /// The fault for an error of the client. `trouble` explains it if it only says that no broker has answered.
     pub(super) fn of(code: Code, trouble: Option<Trouble>) -> Self {
-        let message = match (code, trouble) {
-            (Code::MessageTimedOut, trouble)
-                if trouble.as_ref().is_none_or(|trouble| !trouble.is_telling) =>
-            {
-                "has no working leader for the partition: a broker is down, overloaded or has a full disk, or too few \
-                 replicas are in sync; check its log, the space in its log.dirs and min.insync.replicas, or raise \
-                 deliveryTimeout"
-                    .to_owned()
+        let points_to_setting = trouble.as_ref().is_some_and(|trouble| trouble.points_to_setting);
+        let message = if code == Code::MessageTimedOut && !points_to_setting {
+            "has no working leader for the partition: a broker is down, overloaded or has a full disk, or too few \
+             replicas are in sync; check its log, the space in its log.dirs and min.insync.replicas, or raise \
+             deliveryTimeout"
+                .to_owned()
+        } else if is_silence(code) {
+            match trouble {
+                Some(trouble) => trouble.message,
+                None => NO_ANSWER.to_owned(),
             }
-            (code, trouble) if is_silence(code) => trouble.map_or_else(
-                || "did not answer in time: check that the brokers run, and have space in their log.dirs".to_owned(),
-                |trouble| trouble.message,
-            ),
-            (code, _) => describe(code).map_or_else(|| format!("answered: {code}"), str::to_owned),
+        } else {
+            describe(code).map_or_else(|| format!("answered: {code}"), str::to_owned)
         };
         Self { message, code, is_uncertain: false }
     }
@@ -116,7 +117,7 @@ fn describe(code: Code) -> Option<&'static str> {
         Code::GroupAuthorizationFailed => {
             "does not let this user read as this group: grant it with kafka-acls --group"
         }
-        Code::UnknownTopicOrPartition | Code::UnknownTopic => TOPIC,
+        Code::UnknownTopicOrPartition | Code::UnknownTopic => NO_SUCH_TOPIC,
         Code::UnknownPartition => "has no such partition in the topic: check partitionNumber",
         RECREATED => {
             "has deleted the topic and created it again: the next attempt uses the new one"
@@ -161,45 +162,58 @@ fn describe(code: Code) -> Option<&'static str> {
 #[derive(Clone, Debug)]
 pub(super) struct Trouble {
     message: String,
-    /// Whether it points to a setting, rather than to a broker that is down.
-    pub(super) is_telling: bool,
+    /// If not, the cause may be just a broker that is down.
+    pub(super) points_to_setting: bool,
 }
 
 impl Trouble {
     /// Reads a line of the client's log, the only place where it gives the reason.
     pub(super) fn of(line: &str) -> Self {
         let has = |part: &str| line.contains(part);
-        let (message, is_telling) = if has("SASL OAUTHBEARER") || has("invalid_token") {
-            ("refuses the token: check the settings of authType, and what the brokers accept", true)
+        if has("SASL OAUTHBEARER") || has("invalid_token") {
+            Self::of_setting(
+                "refuses the token: check the settings of authType, and what the brokers accept",
+            )
         } else if has("SASL") && !has("security.protocol") {
-            ("refuses the login: check saslUsername, saslPassword and saslMechanism", true)
+            Self::of_setting(
+                "refuses the login: check saslUsername, saslPassword and saslMechanism",
+            )
         } else if has("certificate verify failed") {
-            (
+            Self::of_setting(
                 "shows a certificate that is not trusted, has expired or is for another name: set caCert to the \
                  certificate of its root authority, and brokers to names that it has",
-                true,
             )
         } else if has("alert") && (has("certificate") || has("unknown ca")) {
-            ("refuses the client's certificate: check clientCert and clientKey", true)
+            Self::of_setting("refuses the client's certificate: check clientCert and clientKey")
         } else if has("PLAINTEXT broker") || has("wrong version number") {
-            ("speaks no TLS at that address: set disableTls: true, or use its TLS port", true)
+            Self::of_setting(
+                "speaks no TLS at that address: set disableTls: true, or use its TLS port",
+            )
         } else if has("security.protocol") {
-            (
+            Self::of_setting(
                 "closes the connection: it may need TLS or a login; check authType and disableTls",
-                true,
             )
         } else if has("Failed to resolve") {
-            ("is not found: there is no host of that name; check brokers", false)
+            Self::of_outage("is not found: there is no host of that name; check brokers")
         } else if has("Connection refused") {
-            ("is not there: nothing listens at that address; start it, or check brokers", false)
+            Self::of_outage(
+                "is not there: nothing listens at that address; start it, or check brokers",
+            )
         } else {
-            return Self { message: format!("failed: {line}"), is_telling: false };
-        };
-        Self { message: message.to_owned(), is_telling }
+            Self::of_outage(format!("failed: {line}"))
+        }
+    }
+
+    fn of_setting(message: impl Into<String>) -> Self {
+        Self { message: message.into(), points_to_setting: true }
+    }
+
+    fn of_outage(message: impl Into<String>) -> Self {
+        Self { message: message.into(), points_to_setting: false }
     }
 
     pub(super) fn no_token(why: &str) -> Self {
-        Self { message: format!("needs a token for the login, but {why}"), is_telling: true }
+        Self::of_setting(format!("needs a token for the login, but {why}"))
     }
 
     pub(super) fn malformed_token() -> Self {

@@ -45,34 +45,50 @@ pub(crate) struct JetStream {
     server: Arc<NatsServer>,
     context: ConnectorContext,
     publisher: Publisher,
+    /// The stream that the component names. Otherwise the server is asked for that of each topic.
     stream: Option<String>,
-    /// The consumer that the component names, and the group that it is for.
-    durable: Option<(String, String)>,
-    consumer: consumer::Config,
+    durable: Option<NamedConsumer>,
+    /// The settings that the component wants for its consumers.
+    consumer_config: consumer::Config,
     /// The consumers that have been read, by name.
     consumers: Mutex<BTreeMap<String, KnownConsumer>>,
     /// By name: since when a consumer that is to skip the backlog could not be created. What follows is no backlog.
     wanted_since: Mutex<BTreeMap<String, DateTime>>,
-    /// Whether `concurrency` is `parallel`, if the component names it.
-    parallel: Option<bool>,
+    /// `None` if the component does not say.
+    concurrency: Option<Concurrency>,
     /// The bits a second that a reader takes at most. The server limits only push consumers.
     rate: Option<NonZeroU64>,
+}
+
+/// The consumer that a component names in `durableName`.
+struct NamedConsumer {
+    name: String,
+    /// The one group that reads it. Other groups get consumers of their own.
+    group: String,
+}
+
+/// The values of the setting `concurrency`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Concurrency {
+    Single,
+    Parallel,
 }
 
 impl JetStream {
     pub(crate) fn open(settings: &Settings<'_>, context: &ConnectorContext) -> Result<Self, Issue> {
         let server = Arc::new(NatsServer::read(settings, context)?);
         context.offer_ping(&server, |server| async move { server.connection().await.map(drop) });
+
         let word = |name| settings.text(name).map(str::to_ascii_lowercase).unwrap_or_default();
         let number = |name, least| settings.integer(name, least..=i64::MAX);
         if !matches!(&*word("ackPolicy"), "" | "explicit" | "all" | "none") {
             return Err(settings.malformed("ackPolicy", "explicit, all or none"));
         }
 
-        let parallel = match &*word("concurrency") {
+        let concurrency = match &*word("concurrency") {
             "" => None,
-            "single" => Some(false),
-            "parallel" => Some(true),
+            "single" => Some(Concurrency::Single),
+            "parallel" => Some(Concurrency::Parallel),
             _ => return Err(settings.malformed("concurrency", "single or parallel")),
         };
 
@@ -85,12 +101,14 @@ impl JetStream {
             .filter(|text| !text.trim().is_empty())
             .map(|text| time("backOff", text))
             .collect();
-        let mut consumer = consumer::Config {
+
+        let mut consumer_config = consumer::Config {
             deliver_policy: deliver_policy(settings)?,
             ack_policy: AckPolicy::Explicit,
-            ack_wait: settings
-                .text("ackWait")
-                .map_or(Ok(Duration::ZERO), |text| time("ackWait", text))?,
+            ack_wait: match settings.text("ackWait") {
+                Some(text) => time("ackWait", text)?,
+                None => Duration::ZERO,
+            },
             max_deliver: number("maxDeliver", -1)?.unwrap_or_default(),
             max_ack_pending: number("maxAckPending", -1)?.unwrap_or_default(),
             num_replicas: settings
@@ -103,8 +121,8 @@ impl JetStream {
         };
 
         // The server refuses more delays than there are redeliveries.
-        if let Ok(deliveries @ 1..) = usize::try_from(consumer.max_deliver) {
-            consumer.backoff.truncate(deliveries - 1);
+        if let Ok(deliveries @ 1..) = usize::try_from(consumer_config.max_deliver) {
+            consumer_config.backoff.truncate(deliveries - 1);
         }
 
         let rate = number("rateLimit", 0)?.and_then(|rate| NonZeroU64::new(rate.unsigned_abs()));
@@ -114,25 +132,31 @@ impl JetStream {
             publisher: Publisher::new(Arc::clone(&server)),
             server,
             stream: settings.text("streamName").map(str::to_owned),
-            durable: settings.text("durableName").map(|name| (name.to_owned(), group.to_owned())),
-            consumer,
+            durable: settings
+                .text("durableName")
+                .map(|name| NamedConsumer { name: name.to_owned(), group: group.to_owned() }),
+            consumer_config,
             consumers: Mutex::default(),
             wanted_since: Mutex::default(),
-            parallel,
+            concurrency,
             rate,
         })
     }
 
     /// The name of a group's consumer.
-    fn name(&self, topic: &str, group: &str) -> String {
+    fn consumer_name(&self, topic: &str, group: &str) -> String {
         match &self.durable {
-            Some((name, of)) if of == group => name.clone(),
+            Some(durable) if durable.group == group => durable.name.clone(),
             _ => format!("{}@{}", escaped(topic), escaped(group)),
         }
     }
 
     /// The name of the stream that keeps `topic`.
-    async fn stream(&self, connection: &NatsConnection, topic: &str) -> Result<String, NatsError> {
+    async fn stream_name(
+        &self,
+        connection: &NatsConnection,
+        topic: &str,
+    ) -> Result<String, NatsError> {
         if let Some(name) = &self.stream {
             return Ok(name.clone());
         }
@@ -151,44 +175,47 @@ impl JetStream {
         began: Wall,
         error: &NatsError,
     ) -> SubscribeError {
-        let policy = self.consumer.deliver_policy;
+        let policy = self.consumer_config.deliver_policy;
         // `last` asks for an earlier event too, unless there is no stream that could have one.
-        let applies = policy == DeliverPolicy::New || skips_backlog(policy) && error.lacks_stream();
-        if applies && let Ok(began) = from_nanos(i128::from(began.0) * 1_000_000) {
-            self.wanted_since.lock().entry(self.name(topic, group)).or_insert(began);
+        let is_start_noted =
+            policy == DeliverPolicy::New || skips_backlog(policy) && error.lacks_stream();
+        if is_start_noted && let Ok(began) = from_nanos(i128::from(began.0) * 1_000_000) {
+            self.wanted_since.lock().entry(self.consumer_name(topic, group)).or_insert(began);
         }
         SubscribeError::External(error.to_string())
     }
 
     /// Binds to the consumer, and creates it if it is missing.
-    async fn source(
+    async fn bind(
         &self,
         connection: &NatsConnection,
         topic: &str,
         group: &str,
     ) -> Result<(Source, consumer::Info), NatsError> {
-        let stream = self.stream(connection, topic).await?;
-        let name = self.name(topic, group);
+        let stream = self.stream_name(connection, topic).await?;
+        let name = self.consumer_name(topic, group);
         let handle = connection.jetstream.get_stream_no_info(&stream).await;
         let handle = handle.map_err(|error| NatsError::client(&error))?;
-        let which = ConsumerName { name: name.clone(), stream };
+        let full_name = ConsumerName { name: name.clone(), stream };
+
         let find = async || {
             existing(&handle, &name).await.map_err(|error| NatsError::OfConsumer {
-                consumer: which.clone(),
+                consumer: full_name.clone(),
                 error: Box::new(error),
             })
         };
+        let unsuitable = |mismatch| NatsError::Unsuitable { consumer: full_name.clone(), mismatch };
 
-        let unsuitable = |mismatch| NatsError::Unsuitable { consumer: which.clone(), mismatch };
         let mut current = find().await?;
         if current.is_none()
-            && let Err(why) = self.create(&handle, &which, topic).await
+            && let Err(why) = self.create(&handle, &full_name, topic).await
         {
             // Another subscription may have been faster.
             current = Some(find().await?.ok_or(why)?);
         }
 
         match current {
+            // It has just been created, with the component's settings.
             None => {}
             Some(current) if current.config.filter_subject.is_empty() => {
                 return Err(unsuitable(Mismatch::NoFilter(topic.to_owned())));
@@ -196,10 +223,11 @@ impl JetStream {
             Some(current) if current.config.filter_subject != topic => {
                 return Err(unsuitable(Mismatch::OtherSubject(current.config.filter_subject)));
             }
+            // A push consumer, as Dapr creates them, is read as it is.
             Some(current) if current.config.deliver_subject.is_some() => {
                 if current.config.ack_policy != AckPolicy::Explicit || current.config.headers_only {
                     tracing::warn!(
-                        "{which} loses data: it does not acknowledge each event by itself, or delivers only headers; delete it, or choose another durableName"
+                        "{full_name} loses data: it does not acknowledge each event by itself, or delivers only headers; delete it, or choose another durableName"
                     );
                 }
                 let pushed: Consumer<push::Config> =
@@ -217,7 +245,9 @@ impl JetStream {
             Some(current) if !current.config.priority_groups.is_empty() => {
                 return Err(unsuitable(Mismatch::PriorityGroups));
             }
-            Some(current) => update(&handle, &current, &self.consumer, &self.server.origin).await?,
+            Some(current) => {
+                update(&handle, &current, &self.consumer_config, &self.server.origin).await?
+            }
         }
 
         let consumer: Consumer<pull::Config> =
@@ -228,17 +258,17 @@ impl JetStream {
 
     async fn delete_consumer(&self, topic: &str, group: &str) -> Result<(), NatsError> {
         let connection = self.server.connection().await?;
-        let stream = self.stream(connection, topic).await?;
+        let stream = self.stream_name(connection, topic).await?;
         let handle = connection.jetstream.get_stream_no_info(stream).await;
         let handle = handle.map_err(|error| NatsError::client(&error))?;
-        let name = self.name(topic, group);
+        let name = self.consumer_name(topic, group);
         self.consumers.lock().remove(&name);
         handle.delete_consumer(&name).await.map(drop).map_err(|error| NatsError::client(&error))
     }
 
     /// The terms of the consumer `info`, after its limit on deliveries was lifted if that is possible.
     async fn terms(&self, connection: &NatsConnection, info: &consumer::Info) -> Terms {
-        let lifted = lift(connection, info, self.consumer.max_deliver).await;
+        let lifted = lift(connection, info, self.consumer_config.max_deliver).await;
         if let (Err(why), Some(max)) = (&lifted, deliveries_max(&info.config)) {
             let consumer::Info { name, stream_name: stream, .. } = info;
             tracing::warn!(%why,
@@ -246,21 +276,22 @@ impl JetStream {
                 self.server.origin
             );
         }
-        Terms::of(lifted.as_ref().unwrap_or(&info.config), &self.consumer, self.rate)
+        Terms::of(lifted.as_ref().unwrap_or(&info.config), &self.consumer_config, self.rate)
     }
 
     async fn create(
         &self,
         handle: &Stream<()>,
-        which: &ConsumerName,
+        full_name: &ConsumerName,
         topic: &str,
     ) -> Result<(), NatsError> {
-        let ConsumerName { name, stream } = which;
+        let ConsumerName { name, stream } = full_name;
         let mut config = consumer::Config {
             durable_name: Some(name.clone()),
             filter_subject: topic.to_owned(),
-            ..self.consumer.clone()
+            ..self.consumer_config.clone()
         };
+
         let earlier = self.consumers.lock().get(name).cloned();
         if let Some(earlier) = earlier {
             config.deliver_policy = earlier.resumption(handle, config.deliver_policy).await?;
@@ -273,7 +304,7 @@ impl JetStream {
             config.deliver_policy = DeliverPolicy::ByStartTime { start_time };
         }
 
-        let config = lifted(config, self.consumer.max_deliver);
+        let config = lifted(config, self.consumer_config.max_deliver);
         // Any other request would change a consumer that another subscription has just created, even its subject.
         handle.create_consumer_strict(config).await.map(drop).map_err(|error| match error.kind() {
             ConsumerCreateStrictErrorKind::JetStream(cause)
@@ -282,7 +313,7 @@ impl JetStream {
                 NatsError::NoNamedStream { stream: stream.clone(), topic: topic.to_owned() }
             }
             _ => NatsError::OfConsumer {
-                consumer: which.clone(),
+                consumer: full_name.clone(),
                 error: Box::new(NatsError::client(&error)),
             },
         })
@@ -322,7 +353,7 @@ impl ExternalBroker for JetStream {
     fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
         let stream_config = async {
             let connection = self.server.connection().await.ok()?;
-            let name = self.stream(connection, topic).await.ok()?;
+            let name = self.stream_name(connection, topic).await.ok()?;
             let stream = connection.jetstream.get_stream_no_info(name).await.ok()?;
             Some(stream.get_info().await.ok()?.config)
         };
@@ -349,15 +380,15 @@ impl ExternalBroker for JetStream {
             let mut disconnects = connection.disconnects.clone();
             disconnects.mark_unchanged();
 
-            let name = self.name(topic, group);
+            let name = self.consumer_name(topic, group);
             let permissions = connection.permissions.clone();
             let publishes_to = |subject: &str| {
                 concerns_consumer(subject, &name)
                     || subject.ends_with(".STREAM.NAMES")
                     || subject.contains(".STREAM.INFO.")
             };
-            let source =
-                permissions.guard(publishes_to, self.source(connection, topic, group)).await;
+
+            let source = permissions.guard(publishes_to, self.bind(connection, topic, group)).await;
             let source = source.unwrap_or_else(|violation| Err(violation.into()));
             let (source, info) = source.map_err(|error| failed(self.server.locate(error)))?;
             self.wanted_since.lock().remove(&name);
@@ -371,9 +402,11 @@ impl ExternalBroker for JetStream {
             let addresses =
                 server.addresses.iter().map(|at| format!("{}:{} ", at.host(), at.port()));
             let system = addresses.chain([info.stream_name.clone()]).collect();
-            let topic = topic.to_owned();
-            let shared = sharing::Source { system, topic, group: name };
+            let shared = sharing::Source { system, topic: topic.to_owned(), group: name };
             let membership = Membership::join(&self.context, shared, group);
+
+            // Only a stream that was found by its subject can lose the topic to another.
+            let follows_subject = self.stream.is_none();
             let member = JetStreamReader::new(
                 source,
                 disconnects,
@@ -383,22 +416,22 @@ impl ExternalBroker for JetStream {
                 server,
                 membership,
             )
-            .noting(skips_backlog(self.consumer.deliver_policy).then(|| consumer.clone()))
-            .following(self.stream.is_none().then_some(consumer));
+            .noting(skips_backlog(self.consumer_config.deliver_policy).then(|| consumer.clone()))
+            .following(follows_subject.then_some(consumer));
             Ok(Arc::new(member) as Arc<dyn Reader>)
         })
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
-        match self.parallel {
-            Some(true) => general,
-            Some(false) => Some(1),
+        match self.concurrency {
+            Some(Concurrency::Parallel) => general,
+            Some(Concurrency::Single) => Some(1),
             None => general.or(Some(1)),
         }
     }
 
     fn is_ordered(&self) -> bool {
-        self.parallel == Some(false)
+        self.concurrency == Some(Concurrency::Single)
     }
 
     fn forget<'a>(
@@ -414,7 +447,7 @@ impl ExternalBroker for JetStream {
 
 /// Where in the stream a new group starts to read.
 fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
-    let to_error = |wanted: &str| Err(settings.malformed("deliverPolicy", wanted));
+    let malformed = |wanted: &str| Err(settings.malformed("deliverPolicy", wanted));
     let number = |name, least| settings.integer(name, least..=i64::MAX);
     let word = settings.text("deliverPolicy").map(str::to_ascii_lowercase);
     Ok(match word.as_deref() {
@@ -424,17 +457,17 @@ fn deliver_policy(settings: &Settings<'_>) -> Result<DeliverPolicy, Issue> {
         Some("sequence") => {
             match number("startSequence", 1)?.and_then(|number| u64::try_from(number).ok()) {
                 Some(start_sequence) => DeliverPolicy::ByStartSequence { start_sequence },
-                None => return to_error("startSequence beside it"),
+                None => return malformed("startSequence beside it"),
             }
         }
         Some("time") => {
             let start = number("startTime", 0)?;
             match start.map(|seconds| from_nanos(i128::from(seconds) * 1_000_000_000)) {
                 Some(Ok(start_time)) => DeliverPolicy::ByStartTime { start_time },
-                _ => return to_error("startTime beside it, in seconds since 1970"),
+                _ => return malformed("startTime beside it, in seconds since 1970"),
             }
         }
-        Some(_) => return to_error("all, last, new, sequence or time"),
+        Some(_) => return malformed("all, last, new, sequence or time"),
     })
 }
 

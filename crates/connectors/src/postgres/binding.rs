@@ -17,7 +17,7 @@ use super::{
 use crate::ConnectorContext;
 use jiff::Timestamp;
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response, TwoPhase};
-use outrigger_kernel::{BoxFuture, Deadline};
+use outrigger_kernel::{BoxFuture, Deadline, Wall};
 use outrigger_resources::{Issue, Settings, json::Json};
 use std::sync::Arc;
 use tokio_postgres::SimpleQueryMessage;
@@ -29,7 +29,25 @@ const HAS_CHANGES: &str = "SELECT txid_current_if_assigned() IS NOT NULL";
 
 /// The output binding that runs an app's SQL statements.
 #[derive(Debug)]
-pub struct SqlBinding(PostgresClient, Arc<PreparedTransactions>);
+pub struct SqlBinding {
+    client: PostgresClient,
+    prepared_transactions: Arc<PreparedTransactions>,
+}
+
+/// What a request wants to know of its statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Exec,
+    Query,
+}
+
+/// The result of a statement.
+struct Executed {
+    /// 0 for a query.
+    rows_affected: u64,
+    /// The rows of a query.
+    table: Option<Json>,
+}
 
 impl SqlBinding {
     /// Reads the settings without connecting.
@@ -40,27 +58,34 @@ impl SqlBinding {
         let client = PostgresClient::open(settings, context)?.with_leasing_ping();
         let client =
             if settings.text("outboxTable").is_some() { client.for_writes() } else { client };
+
         let work = client.clone();
         let endings = PostgresClient::open(settings, context)?;
         let outbox_channel = settings.text("outboxTable").map(super::outbox::channel_of);
-        Ok(Self(client, Arc::new(PreparedTransactions { work, endings, outbox_channel })))
+        let prepared_transactions =
+            Arc::new(PreparedTransactions { work, endings, outbox_channel });
+        Ok(Self { client, prepared_transactions })
     }
 
-    /// Runs a statement, and returns the number of affected rows; for a query, also the rows.
+    /// Runs a statement, and then resets or closes its session where that is possible.
     async fn run(
         &self,
-        (sql, is_query): (&str, bool),
+        operation: Operation,
+        sql: &str,
         values: Vec<Json>,
         due: Deadline,
-    ) -> Result<(u64, Option<Json>), BindingError> {
-        let mut lease = self.0.lease(due).await.map_err(binding_error)?;
-        let outcome = self.run_on(&mut lease, (sql, is_query), values).await;
+    ) -> Result<Executed, BindingError> {
+        let mut lease = self.client.lease(due).await.map_err(binding_error)?;
+        let outcome = self.run_on(&mut lease, operation, sql, values).await;
+
+        // The reset keeps prepared statements, so only closing the connection removes one that the app has made.
         lease.is_suspect |= has_word(sql, &["prepare"]);
 
         // Behind a proxy that pools transactions, the reset would reach the session of another client.
-        if !lease.is_suspect && self.0.prepares() {
+        if !lease.is_suspect && self.client.prepares() {
             lease.is_suspect = lease.batch(RESET).await.is_err();
         }
+
         outcome.map_err(|error| match error {
             BindingError::Failed(why) if may_commit_a_part(sql) => {
                 BindingError::Unknown(format!("a part may have been committed before this: {why}"))
@@ -72,16 +97,20 @@ impl SqlBinding {
     async fn run_on(
         &self,
         lease: &mut Lease,
-        (sql, is_query): (&str, bool),
+        operation: Operation,
+        sql: &str,
         values: Vec<Json>,
-    ) -> Result<(u64, Option<Json>), BindingError> {
+    ) -> Result<Executed, BindingError> {
+        let is_query = operation == Operation::Query;
+
         // The driver looks up the types of unusual columns. In the middle of a long answer it would wait for ever.
-        let describes = values.iter().any(needs_type) || (is_query && self.0.prepares());
+        let describes = values.iter().any(needs_type) || (is_query && self.client.prepares());
         let types =
             if describes { lease.describe(sql).await.map_err(binding_error)? } else { Vec::new() };
         let values =
             values.into_iter().enumerate().map(|(at, value)| Text::of(value, types.get(at)));
         let values: Vec<Text> = values.collect();
+
         // No other word opens a transaction.
         let may_begin = has_word(sql, &["begin", "start"]);
         lease.is_suspect = may_begin;
@@ -94,22 +123,24 @@ impl SqlBinding {
             } else if values.is_empty() {
                 // Without values there can be several statements.
                 let messages = object.simple_query(sql).await?;
-                Ok((messages.iter().rev().find_map(complete).unwrap_or_default(), None))
+                let of_last_statement = messages.iter().rev().find_map(completed_rows);
+                Ok((of_last_statement.unwrap_or_default(), None))
             } else {
                 Ok((object.execute_typed(sql, &typed(&values)).await?, None))
             }
         });
 
-        let (count, rows) = running.await.map_err(binding_error)?;
+        let (rows_affected, rows) = running.await.map_err(binding_error)?;
         let mut table = None;
         if let Some(rows) = rows {
             let decoded = lease.run(async |object| columns::table(object, &rows).await).await;
             table = Some(decoded.map_err(|fault| BindingError::Unknown(fault.to_string()))?);
         }
+
         if may_begin {
             self.check_transaction(lease).await?;
         }
-        Ok((count, table))
+        Ok(Executed { rows_affected, table })
     }
 
     /// Clears the suspicion of a connection without a transaction, and fails if one holds changes.
@@ -122,8 +153,10 @@ impl SqlBinding {
 
         let why = format!(
             "the statements leave a transaction open, which is rolled back: put BEGIN and COMMIT into one request {}",
-            self.0.context().origin()
+            self.client.context().origin()
         );
+
+        // If the server does not say, changes may be lost, and the app has to know.
         if lease.holds(HAS_CHANGES).await.unwrap_or(true) {
             return Err(BindingError::Failed(why));
         }
@@ -137,31 +170,36 @@ impl SqlBinding {
         due: Deadline,
     ) -> Result<Response, BindingError> {
         if request.operation == "close" {
-            self.0.close();
+            self.client.close();
             return Ok(Response::default());
         }
 
         let sql = request.entry("sql").filter(|sql| !sql.trim().is_empty());
         let sql =
             sql.ok_or_else(|| BindingError::Invalid("the metadata needs an entry sql".into()))?;
-        let params = request.entry("params").filter(|text| !text.trim().is_empty());
-        let params = params.map_or(Ok(Vec::new()), serde_json::from_str::<Vec<Json>>);
-        let values = params.map_err(|error| {
-            BindingError::Invalid(format!("params of the metadata is not a JSON array: {error}"))
-        })?;
-        let world = &self.0.context().world;
-        let started = world.wall();
+        let values: Vec<Json> = match request.entry("params") {
+            Some(text) if !text.trim().is_empty() => {
+                serde_json::from_str(text).map_err(|error| {
+                    let why = format!("params of the metadata is not a JSON array: {error}");
+                    BindingError::Invalid(why)
+                })?
+            }
+            _ => Vec::new(),
+        };
+
+        let world = &self.client.context().world;
+        let start_time = world.wall();
         let began = world.mono();
         let mut metadata = Metadata::new();
         let data = match request.operation.as_str() {
             "exec" => {
-                let (count, _) = self.run((sql, false), values, due).await?;
-                metadata.insert("rows-affected".to_owned(), count.to_string());
+                let executed = self.run(Operation::Exec, sql, values, due).await?;
+                metadata.insert("rows-affected".to_owned(), executed.rows_affected.to_string());
                 None
             }
             "query" => {
-                let (_, rows) = self.run((sql, true), values, due).await?;
-                rows.map(|rows| rows.to_string().into())
+                let executed = self.run(Operation::Query, sql, values, due).await?;
+                executed.table.map(|table| table.to_string().into())
             }
             other => {
                 let why = format!("there is no operation {other:?}: use exec, query or close");
@@ -169,15 +207,15 @@ impl SqlBinding {
             }
         };
 
-        let at = |millis: u64| {
+        let timestamp = |Wall(millis): Wall| {
             let millis = i64::try_from(millis).unwrap_or_default();
             Timestamp::from_millisecond(millis).unwrap_or_default().to_string()
         };
         metadata.extend([
             ("operation".to_owned(), request.operation.clone()),
             ("sql".to_owned(), sql.to_owned()),
-            ("start-time".to_owned(), at(started.0)),
-            ("end-time".to_owned(), at(world.wall().0)),
+            ("start-time".to_owned(), timestamp(start_time)),
+            ("end-time".to_owned(), timestamp(world.wall())),
             ("duration".to_owned(), format!("{:?}", world.mono().since(began))),
         ]);
         Ok(Response { data, metadata })
@@ -190,7 +228,7 @@ impl Output for SqlBinding {
     }
 
     fn two_phase(&self) -> Option<Arc<dyn TwoPhase>> {
-        Some(Arc::clone(&self.1) as _)
+        Some(Arc::clone(&self.prepared_transactions) as _)
     }
 
     fn is_repeatable(&self, _: &Request) -> bool {
@@ -228,7 +266,7 @@ fn has_word(sql: &str, wanted: &[&str]) -> bool {
     words.any(|word| wanted.iter().any(|candidate| word.eq_ignore_ascii_case(candidate)))
 }
 
-fn complete(message: &SimpleQueryMessage) -> Option<u64> {
+fn completed_rows(message: &SimpleQueryMessage) -> Option<u64> {
     match message {
         SimpleQueryMessage::CommandComplete(count) => Some(*count),
         _ => None,

@@ -64,18 +64,19 @@ pub struct Outbox {
 /// What a runtime remembers between batches.
 #[derive(Default)]
 struct Progress {
-    /// The fingerprints of rows that are published and not yet deleted, by id and place.
-    published: BTreeMap<(i64, String), String>,
+    /// The fingerprints of rows that are published and not yet deleted, so that a failed delete does not repeat them.
+    published: BTreeMap<RowAddress, String>,
     /// The [labels](label) of the rows that are passed over.
     held: Vec<String>,
     /// The keys of those rows.
     held_keys: BTreeSet<String>,
     /// When they are tried again. Set once the rows behind them are reached, so that those have their turn.
-    retry: Option<Deadline>,
+    retry_at: Option<Deadline>,
     /// The logged reason of each refused row.
     refusals: BTreeMap<String, String>,
     /// The logged reason of a stall that has not ended.
-    stall: Option<String>,
+    logged_stall: Option<String>,
+    /// The topics that fail, and which of their rows are tried.
     stalls: Stalls,
 }
 
@@ -86,7 +87,7 @@ impl Progress {
         self.refusals.retain(|label, _| held.contains(label));
         self.stalls.begin_pass();
         self.held_keys.clear();
-        self.retry = None;
+        self.retry_at = None;
     }
 }
 
@@ -97,9 +98,26 @@ struct Statements {
     delete: Sql,
 }
 
-/// Where a selected row is stored.
-fn place(row: &Row) -> String {
-    row.try_get("place").unwrap_or_default()
+/// What a row is deleted by. The id is not enough, since rows may share one.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RowAddress {
+    id: i64,
+    /// Where the row is stored.
+    place: String,
+}
+
+impl RowAddress {
+    fn of(id: i64, row: &Row) -> Self {
+        Self { id, place: row.try_get("place").unwrap_or_default() }
+    }
+}
+
+/// The event that a row describes.
+struct RowEvent {
+    /// The same for the same row in every runtime. It is the event's id, unless the row names one.
+    fingerprint: String,
+    topic: Topic,
+    event: Event,
 }
 
 /// The id of a selected row with the transaction that wrote it, since an id recurs after a `TRUNCATE`.
@@ -170,12 +188,14 @@ impl Outbox {
             let Err(stall) = self.follow(publisher, &mut progress).await;
             let why = stall.to_string();
             publisher.report_stall(&why);
-            if progress.stall.is_none() {
+
+            // A batch has succeeded since the last failure, so this is a new stall.
+            if progress.logged_stall.is_none() {
                 backoff.reset();
             }
-            if progress.stall.as_ref() != Some(&why) {
+            if progress.logged_stall.as_ref() != Some(&why) {
                 tracing::warn!("the outbox {} of {component} is stalled: {why}", self.table);
-                progress.stall = Some(why);
+                progress.logged_stall = Some(why);
             }
             world.sleep(backoff.fail()).await;
         }
@@ -191,28 +211,31 @@ impl Outbox {
         self.prepare().await?;
         let mut notifications = self.client.listen(&self.channel()).await?;
         loop {
-            if progress.retry.is_some_and(|retry| retry.expired(world.mono())) {
+            if progress.retry_at.is_some_and(|retry| retry.expired(world.mono())) {
                 progress.rewind();
             }
 
-            let held = progress.held.len();
+            let held_before = progress.held.len();
             let wait = self.relay(publisher, progress).await?;
             if !wait.is_zero() {
                 progress.stalls.reach_end(&progress.held);
             }
             progress.stalls.causes().for_each(|cause| publisher.report_stall(cause));
-            progress.stall = None;
-            if held > 0 && held == progress.held.len() {
-                progress.retry.get_or_insert(Deadline::after(world, POLL));
+            progress.logged_stall = None;
+
+            // A batch that passes over no further row has reached the rows behind those that are held.
+            if held_before > 0 && held_before == progress.held.len() {
+                progress.retry_at.get_or_insert(Deadline::after(world, POLL));
             }
 
             let due = Deadline::after(world, wait);
-            let due = progress.retry.map_or(due, |retry| retry.earliest(due));
+            let due = progress.retry_at.map_or(due, |retry| retry.earliest(due));
             if !wait.is_zero()
                 && let Ok(None) = within(world, due, notifications.next()).await
             {
                 return Err(self.client.lost().into());
             }
+
             // The next batch serves all notifications so far.
             while notifications.next().now_or_never().flatten().is_some() {}
         }
@@ -233,22 +256,23 @@ impl Outbox {
 
         // That statement has locked the table against changes of its columns.
         let Statements { select, delete } = &self.statements(&mut lease).await?;
-        let rows = match has_lock && progress.held.len() < HELD_MAX {
-            true => lease.read(select, &[&progress.held]).await?,
-            false => Vec::new(),
+        let rows = if has_lock && progress.held.len() < HELD_MAX {
+            lease.read(select, &[&progress.held]).await?
+        } else {
+            Vec::new()
         };
         if rows.is_empty() {
             lease.commit("").await?;
             // A proxy that cannot keep prepared statements passes no notifications either.
             let is_notified = has_lock && self.client.names_statements();
-            return Ok(if is_notified { POLL } else { self.lease_time() / 10 });
+            return Ok(if is_notified { POLL } else { self.short_poll() });
         }
 
         // A batch ends long before the lease could, so a runtime that was paused does not go on with it.
-        let end = Deadline::after(world, self.lease_time() / 10);
+        let batch_end = Deadline::after(world, self.lease_time() / 10);
         let ids: Result<Vec<i64>, _> = rows.iter().map(|row| row.try_get("id")).collect();
         let ids = ids.map_err(|error| self.client.explain(&error))?;
-        progress.published.retain(|(id, _), _| ids.contains(id));
+        progress.published.retain(|address, _| ids.contains(&address.id));
 
         let mut published = Vec::new();
         let mut outcome = Ok(Duration::ZERO);
@@ -259,29 +283,33 @@ impl Outbox {
                 never = self.heartbeats(&mut lease) => match never {},
             };
             match result {
-                Ok(Outcome::Published) => published.push((id, place(row))),
+                Ok(Outcome::Published) => published.push(RowAddress::of(id, row)),
                 Ok(Outcome::PublishedAhead) => {
-                    published.push((id, place(row)));
+                    published.push(RowAddress::of(id, row));
                     progress.rewind();
                     break;
                 }
-                Ok(Outcome::PassedOver) => self.hold(id, label(row), None, progress),
+                Ok(Outcome::PassedOver) => self.hold(label(row), progress),
                 Err(Unpublished::Refused(why)) => {
                     publisher.report_stall(&format!(
                         "the row with id {id} in {table} is refused: {why}"
                     ));
-                    self.hold(id, label(row), Some(why), progress);
+                    let label = label(row);
+                    self.log_refusal(id, &label, why, progress);
+                    self.hold(label, progress);
                 }
                 Err(Unpublished::Failed(cause)) => outcome = Err(Stall::Broker(cause)),
-                Err(Unpublished::Closed) => outcome = Ok(self.lease_time() / 10),
+                Err(Unpublished::Closed) => outcome = Ok(self.short_poll()),
             }
 
-            if !matches!(outcome, Ok(Duration::ZERO)) || end.expired(world.mono()) {
+            if !matches!(outcome, Ok(Duration::ZERO)) || batch_end.expired(world.mono()) {
                 break;
             }
         }
 
-        let (ids, places): (Vec<i64>, Vec<String>) = published.into_iter().unzip();
+        // What was published before a failure is deleted too.
+        let (ids, places): (Vec<i64>, Vec<String>) =
+            published.into_iter().map(|address| (address.id, address.place)).unzip();
         let deleted = lease.write(delete, &[&ids, &places]).await?;
         // Without a commit, whatever a trigger has done in place of the deletion is undone.
         if deleted != ids.len() as u64 {
@@ -296,6 +324,11 @@ impl Outbox {
 
     fn lease_time(&self) -> Duration {
         LEASE.min(self.client.timeout())
+    }
+
+    /// The poll interval while no notification will say that there is work, as when another runtime has the lock.
+    fn short_poll(&self) -> Duration {
+        self.lease_time() / 10
     }
 
     /// Begins a transaction, and takes the lock of the table unless another runtime has it.
@@ -329,36 +362,37 @@ impl Outbox {
         progress: &mut Progress,
     ) -> Result<Outcome, Unpublished> {
         let world = &*self.client.context().world;
-        let (fingerprint, topic, event) =
+        let RowEvent { fingerprint, topic, event } =
             self.event(id, row).map_err(|error| Unpublished::Refused(error.to_string()))?;
         let key = publisher.key(&topic, &event);
-        if progress.published.get(&(id, place(row))) == Some(&fingerprint) {
+        if progress.published.get(&RowAddress::of(id, row)) == Some(&fingerprint) {
             return Ok(Outcome::Published);
         } else if progress.held_keys.contains(&key) {
             return Ok(Outcome::PassedOver);
         }
 
-        let to = (topic.pubsub.clone(), topic.name.clone());
+        let destination = (topic.pubsub.clone(), topic.name.clone());
         let label = label(row);
         let started = world.mono();
-        let passed_over = if topic.pubsub.is_empty() || topic.name.is_empty() {
+        let unpublished = if topic.pubsub.is_empty() || topic.name.is_empty() {
             let why =
                 "neither the row nor the component says where it goes (outboxPubsub, outboxTopic)";
             Err(Unpublished::Refused(why.to_owned()))
-        } else if progress.stalls.admits(&to, &label, started) {
+        } else if progress.stalls.admits(&destination, &label, started) {
             let due = Deadline::after(world, PUBLISH_TIMEOUT);
             let result = within(world, due, publisher.publish(topic, event)).await;
-            match result.unwrap_or_else(|_| Err(Unpublished::Failed("it took too long".to_owned())))
-            {
+            let timed_out = |_| Err(Unpublished::Failed("it took too long".to_owned()));
+            match result.unwrap_or_else(timed_out) {
                 Ok(()) => {
-                    progress.published.insert((id, place(row)), fingerprint);
-                    let is_ahead = progress.stalls.note_published(&to, &label, world.mono());
+                    progress.published.insert(RowAddress::of(id, row), fingerprint);
+                    let is_ahead =
+                        progress.stalls.note_published(&destination, &label, world.mono());
                     return Ok(if is_ahead { Outcome::PublishedAhead } else { Outcome::Published });
                 }
                 Err(Unpublished::Failed(why)) => {
                     let cause = format!("the row with id {id} cannot be published: {why}");
                     let failure = Failure { label, cause, started, ended: world.mono() };
-                    self.judge(to, failure, &why, &mut progress.stalls)
+                    self.judge(destination, failure, &why, &mut progress.stalls)
                 }
                 Err(other) => Err(other),
             }
@@ -366,23 +400,24 @@ impl Outbox {
             Ok(Outcome::PassedOver)
         };
 
-        let is_held = matches!(passed_over, Ok(_) | Err(Unpublished::Refused(_)));
+        // Later rows of the same key must not overtake this one.
+        let is_held = matches!(unpublished, Ok(_) | Err(Unpublished::Refused(_)));
         if is_held && !key.is_empty() {
             progress.held_keys.insert(key);
         }
-        passed_over
+        unpublished
     }
 
     /// Decides which rows wait for one that has failed. `why` is the broker's error.
     fn judge(
         &self,
-        to: Destination,
+        destination: Destination,
         failure: Failure,
         why: &str,
         stalls: &mut Stalls,
     ) -> Result<Outcome, Unpublished> {
         let cause = failure.cause.clone();
-        match stalls.note_failure(to, failure) {
+        match stalls.note_failure(destination, failure) {
             Ruling::AllWait => Err(Unpublished::Failed(cause)),
             Ruling::TopicWaits { has_new_cause } => {
                 if has_new_cause {
@@ -400,18 +435,25 @@ impl Outbox {
         }
     }
 
-    /// Passes over a row until the next retry, and logs the reason of its refusal once.
-    fn hold(&self, id: i64, label: String, refusal: Option<String>, progress: &mut Progress) {
-        let table = &self.table;
-        let component = &self.client.context().component;
-        progress.held.push(label.clone());
-        if let Some(why) = refusal.filter(|why| progress.refusals.get(&label) != Some(why)) {
-            tracing::warn!(
-                "the row with id {id} in the outbox {table} of {component} is refused, and holds up later rows of its key until it is corrected or deleted: {why}"
-            );
-            progress.refusals.insert(label, why);
+    /// Logs why a row is refused, once for each reason.
+    fn log_refusal(&self, id: i64, label: &str, why: String, progress: &mut Progress) {
+        if progress.refusals.get(label) == Some(&why) {
+            return;
         }
 
+        let table = &self.table;
+        let component = &self.client.context().component;
+        tracing::warn!(
+            "the row with id {id} in the outbox {table} of {component} is refused, and holds up later rows of its key until it is corrected or deleted: {why}"
+        );
+        progress.refusals.insert(label.to_owned(), why);
+    }
+
+    /// Passes over a row until the next retry.
+    fn hold(&self, label: String, progress: &mut Progress) {
+        let table = &self.table;
+        let component = &self.client.context().component;
+        progress.held.push(label);
         if progress.held.len() == HELD_MAX {
             tracing::warn!(
                 "the outbox {table} of {component} is stalled: {HELD_MAX} rows have failed or wait for one that has"
@@ -419,8 +461,7 @@ impl Outbox {
         }
     }
 
-    /// The fingerprint of a row and its event, or why the row is invalid.
-    fn event(&self, id: i64, row: &Row) -> Result<(String, Topic, Event), InvalidRow> {
+    fn event(&self, id: i64, row: &Row) -> Result<RowEvent, InvalidRow> {
         let text = |column: &'static str| {
             row.try_get::<_, Option<String>>(column).map_err(|_| InvalidRow::NotText(column))
         };
@@ -430,20 +471,21 @@ impl Outbox {
             content_type: text("content_type")?.unwrap_or_else(|| "application/json".to_owned()),
         };
         let data = text("data")?.ok_or(InvalidRow::NoData)?;
-        let written = text("metadata")?.unwrap_or_else(|| "null".to_owned());
+
+        let metadata_json = text("metadata")?.unwrap_or_else(|| "null".to_owned());
         let object: Option<BTreeMap<String, Json>> =
-            serde_json::from_str(&written).map_err(InvalidRow::Metadata)?;
+            serde_json::from_str(&metadata_json).map_err(InvalidRow::Metadata)?;
         let members = object.into_iter().flatten().filter(|(_, value)| !value.is_null());
         let mut metadata: Metadata =
             members.map(|(name, value)| (name, value.into_text())).collect();
 
         // Ids of rows recur in other schemas and databases, and after a TRUNCATE. Nothing here depends on the runtime that reads the row.
         let origin = text("origin")?.unwrap_or_default();
-        let hash = digest(&SHA256, format!("{origin} {written} {data}").as_bytes());
+        let hash = digest(&SHA256, format!("{origin} {metadata_json} {data}").as_bytes());
         let hash: String = hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
         let fingerprint = format!("outbox-{id}-{hash}");
         metadata.entry("cloudevent.id".to_owned()).or_insert_with(|| fingerprint.clone());
-        Ok((fingerprint, topic, Event { data: data.into(), metadata }))
+        Ok(RowEvent { fingerprint, topic, event: Event { data: data.into(), metadata } })
     }
 
     /// The statements for the columns that the table has.
@@ -459,7 +501,7 @@ impl Outbox {
         }
 
         // In a table that the user has made without that column, the writing transaction and its server stand in for the time.
-        let written = match types.get("written_at") {
+        let written_at = match types.get("written_at") {
             Some(&"timestamp with time zone") => "encode(timestamptz_send(written_at), 'hex')",
             _ if types.contains_key("xmin") && lease.holds(NAMES_SERVER).await? => {
                 "xmin, ' ', (SELECT system_identifier FROM pg_control_system())"
@@ -481,9 +523,11 @@ impl Outbox {
             format!("{}::text AS {name}", if types.contains_key(name) { name } else { "NULL" })
         });
         let optional = optional.join(", ");
+
+        // The limit applies to the bytes before a row, so the first row is taken whatever its size.
         let text = format!(
             "SELECT * FROM (
-               SELECT id::bigint, {place} AS place, {label} AS label, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written}) AS origin,
+               SELECT id::bigint, {place} AS place, {label} AS label, {data}, {optional}, concat(current_database(), ' ', '{table}'::regclass::oid, ' ', {written_at}) AS origin,
                  sum(octet_length({data})) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before
                FROM {table} AS outbox WHERE {label} NOT IN (SELECT unnest($1)) ORDER BY outbox.id LIMIT {BATCH_ROWS_MAX}) batch
              WHERE coalesce(before, 0) < {BATCH_BYTES_MAX} ORDER BY id"
@@ -524,6 +568,7 @@ impl Outbox {
                IF current_setting('{WILL_BE_PREPARED}', true) IS DISTINCT FROM 'on' THEN PERFORM pg_notify('{channel}', ''); END IF;
                RETURN NULL; END $$"
         );
+
         if self.client.read(&exists, &[table]).await?.first().is_some_and(|row| row.get(0)) {
             if let Err(fault) = self.update_trigger(&function).await {
                 tracing::warn!(
@@ -533,7 +578,7 @@ impl Outbox {
             return Ok(());
         }
 
-        let bare = table.rsplit('.').next().unwrap_or(table);
+        let bare_name = table.rsplit('.').next().unwrap_or(table);
         let create = format!(
             "SELECT pg_advisory_xact_lock(hashtext('outrigger outbox'), hashtext('{table}'));
              CREATE TABLE IF NOT EXISTS {table} (
@@ -545,8 +590,8 @@ impl Outbox {
                metadata jsonb,
                written_at timestamp with time zone NOT NULL DEFAULT now());
              {function};
-             DROP TRIGGER IF EXISTS {bare}_written ON {table};
-             CREATE TRIGGER {bare}_written AFTER INSERT ON {table} FOR EACH STATEMENT EXECUTE FUNCTION {table}_written()"
+             DROP TRIGGER IF EXISTS {bare_name}_written ON {table};
+             CREATE TRIGGER {bare_name}_written AFTER INSERT ON {table} FOR EACH STATEMENT EXECUTE FUNCTION {table}_written()"
         );
         self.client.lease(self.client.due()).await?.batch(&create).await
     }

@@ -50,13 +50,16 @@ const ATTEMPTS: u32 = 5;
 const NEEDS_OPERATOR: [SqlState; 3] =
     [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME, SqlState::SYNTAX_ERROR];
 /// The longest TTL whose end the server's timestamps can represent, in milliseconds. A longer TTL never expires.
-const LIFETIME_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
+const TTL_MILLIS_MAX: i64 = 7_000 * 365 * 24 * 3_600_000;
+/// How many parameters a write has without those of a guard.
+const UNGUARDED_PARAMETERS: usize = 5;
 
 /// A state store.
 pub struct StateStore {
     inner: Arc<StateStoreInner>,
     location: String,
-    maintain: Option<TaskHandle>,
+    /// The task that runs [`maintain`].
+    maintenance: Option<TaskHandle>,
 }
 
 struct StateStoreInner {
@@ -65,10 +68,13 @@ struct StateStoreInner {
     statements: Statements,
     /// The same for a shard, where writes have the guard's key and etag as `$6` and `$7`.
     guarded: Statements,
-    prepared: AtomicBool,
+    /// Whether the tables are known to be ready. Cleared when a statement finds one missing.
+    has_tables: AtomicBool,
     /// Whether a ping has found the tables, created them or been refused.
     has_tried_tables: AtomicBool,
+    /// Whether the function of [`guard`] is known to exist. The first guarded write creates it.
     has_guard_function: AtomicBool,
+    /// Held while the tables are created or migrated, so that concurrent requests do that once.
     preparing: Mutex<()>,
 }
 
@@ -87,8 +93,23 @@ struct Statements {
     set_matching: Sql,
     delete: Sql,
     delete_matching: Sql,
-    present: Sql,
-    expired: Sql,
+    /// Stands in for a delete that requires the key to be absent, and so has nothing to remove.
+    exists: Sql,
+    delete_expired: Sql,
+}
+
+/// Whether the writes of [`Statements`] depend on a guard.
+#[derive(Clone, Copy)]
+enum Writes {
+    Unguarded,
+    Guarded,
+}
+
+/// The row of a shard on which a write depends, and the etag that it must have.
+#[derive(Clone, Copy, Default)]
+struct Guard<'a> {
+    key: &'a str,
+    etag: &'a str,
 }
 
 /// A request's change to one key.
@@ -97,8 +118,10 @@ struct Step<'a> {
     condition: Condition<'a>,
     change: &'a Change,
     data: &'a [u8],
-    binary: bool,
-    lifetime: Option<i64>,
+    is_binary: bool,
+    /// `None` if the value never expires.
+    ttl_millis: Option<i64>,
+    /// That of the condition, or empty: every write takes this parameter.
     etag: &'a str,
 }
 
@@ -121,37 +144,39 @@ impl StateStore {
         let interval = time(settings, &["cleanupInterval", "cleanupIntervalInSeconds"]);
 
         // A negative interval turns the cleanup off.
-        let negative =
+        let interval_text =
             settings.text("cleanupInterval").or(settings.text("cleanupIntervalInSeconds"));
-        let interval = match negative {
+        let interval = match interval_text {
             Some(text) if text.trim().starts_with('-') => Duration::ZERO,
             _ => interval?.unwrap_or(CLEANUP),
         };
+
         let inner = Arc::new(StateStoreInner {
             client: PostgresClient::open(settings, context)?.for_writes(),
-            statements: Statements::new(&tables, false),
-            guarded: Statements::new(&tables, true),
+            statements: Statements::new(&tables, Writes::Unguarded),
+            guarded: Statements::new(&tables, Writes::Guarded),
             has_guard_function: AtomicBool::new(false),
             tables,
-            prepared: AtomicBool::new(false),
+            has_tables: AtomicBool::new(false),
             has_tried_tables: AtomicBool::new(false),
             preparing: Mutex::default(),
         });
         context.offer_ping(&inner, |inner| async move { inner.ping().await });
 
-        let maintain = maintain(Arc::clone(&inner), interval);
-        let maintain = context.world.spawn("PostgreSQL upkeep", Box::pin(maintain));
+        let maintenance = Box::pin(maintain(Arc::clone(&inner), interval));
+        let maintenance = context.world.spawn("PostgreSQL upkeep", maintenance);
+
         let table = &inner.tables.state;
         let target = inner.client.target();
         let location = format!("{table} in {} of PostgreSQL at {}", target.database, target.place);
-        Ok(Self { inner, location, maintain: Some(maintain) })
+        Ok(Self { inner, location, maintenance: Some(maintenance) })
     }
 }
 
 impl Drop for StateStore {
     fn drop(&mut self) {
-        if let Some(maintain) = self.maintain.take() {
-            maintain.abort();
+        if let Some(maintenance) = self.maintenance.take() {
+            maintenance.abort();
         }
     }
 }
@@ -159,12 +184,13 @@ impl Drop for StateStore {
 /// Removes expired rows, and closes idle connections.
 async fn maintain(inner: Arc<StateStoreInner>, interval: Duration) {
     let world = Arc::clone(&inner.client.context().world);
-    let mut cleaned = world.mono();
+    let mut cleaned_at = world.mono();
     loop {
         world.sleep(if interval.is_zero() { IDLE_CHECK } else { interval.min(IDLE_CHECK) }).await;
         inner.client.close_idle();
-        if !interval.is_zero() && world.mono().since(cleaned) >= interval {
-            cleaned = world.mono();
+
+        if !interval.is_zero() && world.mono().since(cleaned_at) >= interval {
+            cleaned_at = world.mono();
             if let Err(fault) = inner.clean(interval).await {
                 tracing::warn!(
                     "expired state of {} could not be deleted: {fault}",
@@ -176,14 +202,17 @@ async fn maintain(inner: Arc<StateStoreInner>, interval: Duration) {
 }
 
 impl StateStoreInner {
+    /// Removes expired rows, unless a process that shares the tables has done so within `interval`.
     async fn clean(&self, interval: Duration) -> Result<(), PostgresFault> {
         self.prepare().await?;
+
         // Slightly less than the interval, so that a process is not blocked by the time of its own last cleanup.
         let millis = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX) - 100;
         let due = self.client.due();
-        if self.client.write(&self.tables.clean(), &[&millis], due).await? > 0 {
+        let has_turn = self.client.write(&self.tables.clean(), &[&millis], due).await? > 0;
+        if has_turn {
             // In parts: one statement for a large backlog would time out at every cleanup, and the backlog would only grow.
-            while self.client.write(&self.statements.expired, &[], self.client.due()).await?
+            while self.client.write(&self.statements.delete_expired, &[], self.client.due()).await?
                 >= EXPIRED_AT_ONCE
             {}
         }
@@ -220,13 +249,13 @@ impl StateStoreInner {
 
     /// Creates the tables, once.
     async fn prepare(&self) -> Result<(), PostgresFault> {
-        if self.prepared.load(Ordering::Acquire) {
+        if self.has_tables.load(Ordering::Acquire) {
             return Ok(());
         }
         let _single_flight = self.preparing.lock().await;
-        if !self.prepared.load(Ordering::Acquire) {
+        if !self.has_tables.load(Ordering::Acquire) {
             self.tables.prepare(&mut self.client.lease(self.client.due()).await?).await?;
-            self.prepared.store(true, Ordering::Release);
+            self.has_tables.store(true, Ordering::Release);
         }
         Ok(())
     }
@@ -234,7 +263,7 @@ impl StateStoreInner {
     /// Notes a missing table, so that the next call creates it again.
     fn note_fault(&self, fault: PostgresFault) -> PostgresFault {
         if fault.code() == Some(&SqlState::UNDEFINED_TABLE) {
-            self.prepared.store(false, Ordering::Release);
+            self.has_tables.store(false, Ordering::Release);
         } else if fault.code() == Some(&SqlState::UNDEFINED_FUNCTION) {
             self.has_guard_function.store(false, Ordering::Release);
         }
@@ -249,7 +278,7 @@ impl StateStoreInner {
     async fn apply(
         &self,
         changes: &[Change],
-        guard: Option<(&str, &str)>,
+        guard: Option<Guard<'_>>,
         due: Deadline,
     ) -> Result<(), ApplyError> {
         let steps = steps(changes, self.tables.version)?;
@@ -264,8 +293,8 @@ impl StateStoreInner {
         loop {
             match self.attempt(&steps, guard, due).await {
                 Err(fault) if fault.code().map(SqlState::code) == Some(guard::CHANGED) => {
-                    let (guard_key, _) = guard.unwrap_or_default();
-                    return Err(ApplyError::EtagMismatch { key: guard_key.to_owned() });
+                    let key = guard.unwrap_or_default().key.to_owned();
+                    return Err(ApplyError::EtagMismatch { key });
                 }
                 Err(fault) if fault.is_contended() && attempts < ATTEMPTS => attempts += 1,
                 Err(fault) if fault.is_of_data() => return Err(invalid_argument(&fault)),
@@ -275,10 +304,11 @@ impl StateStoreInner {
         }
     }
 
+    /// The outer error is a failure of the server; the inner one is a condition that did not hold.
     async fn attempt(
         &self,
         steps: &[Step<'_>],
-        guard: Option<(&str, &str)>,
+        guard: Option<Guard<'_>>,
         due: Deadline,
     ) -> Result<Result<(), ApplyError>, PostgresFault> {
         let values: Vec<_> = steps.iter().map(|step| step.values(guard.as_ref())).collect();
@@ -286,6 +316,7 @@ impl StateStoreInner {
         let statements = steps.iter().map(|step| statements.of(step));
         let executions: Vec<(&Sql, Values<'_>)> =
             statements.zip(&values).map(|(sql, values)| (sql, &values[..])).collect();
+
         let check = |counts: &[u64]| {
             for (step, count) in steps.iter().zip(counts) {
                 if !step.condition_held(*count) {
@@ -298,6 +329,7 @@ impl StateStoreInner {
         let mut lease = self.client.lease(due).await?;
         match &executions[..] {
             [] => Ok(Ok(())),
+            // One statement is atomic by itself, and changes nothing if its condition fails.
             [(sql, values)] => Ok(check(&[lease.write(sql, values).await?])),
             several => lease.transaction(several, check).await,
         }
@@ -318,6 +350,8 @@ impl<'a> Step<'a> {
         if key.is_empty() {
             return Err(ApplyError::Key(IllegalKey::Empty));
         }
+
+        // In version 1 an etag is the row's `xmin`, a transaction id of 32 bits.
         let etag = etag.as_deref().unwrap_or_default();
         if !etag.is_empty() && version == Version::One && etag.parse::<u32>().is_err() {
             return Err(ApplyError::EtagMalformed { key: key.clone(), etag: etag.to_owned() });
@@ -328,8 +362,9 @@ impl<'a> Step<'a> {
             Concurrency::FirstWrite | Concurrency::IfAbsent => Condition::Absent,
             Concurrency::LastWrite => Condition::Nothing,
         };
+
         let mut step =
-            Self { key, condition, change, data: &[], binary: true, lifetime: None, etag };
+            Self { key, condition, change, data: &[], is_binary: true, ttl_millis: None, etag };
         if let Change::Set(set) = change {
             if set.data.len() > limits::VALUE_BYTES_MAX {
                 let key = key.clone();
@@ -338,24 +373,23 @@ impl<'a> Step<'a> {
             }
 
             step.data = &set.data;
-            step.binary =
+            step.is_binary =
                 version == Version::Two || !is_json(set.content_type.as_deref(), &set.data);
-            step.lifetime = match set.ttl {
+            let ttl_millis = match set.ttl {
                 Ttl::After(time) if !time.is_zero() => i64::try_from(time.as_millis().max(1)).ok(),
                 Ttl::After(_) | Ttl::Never => None,
             };
-            step.lifetime = step.lifetime.filter(|millis| *millis <= LIFETIME_MAX);
+            step.ttl_millis = ttl_millis.filter(|millis| *millis <= TTL_MILLIS_MAX);
         }
         Ok(step)
     }
 
-    fn values(&'a self, guard: Option<&'a (&str, &str)>) -> Vec<&'a (dyn ToSql + Sync)> {
-        let columns: [&(dyn ToSql + Sync); 5] =
-            [&self.key, &self.data, &self.binary, &self.lifetime, &self.etag];
-        columns
-            .into_iter()
-            .chain(guard.into_iter().flat_map(|(key, etag)| [key as _, etag as _]))
-            .collect()
+    /// The parameters of the step's statement, in the order that [`Statements`] describes.
+    fn values(&'a self, guard: Option<&'a Guard<'_>>) -> Vec<&'a (dyn ToSql + Sync)> {
+        let columns: [&(dyn ToSql + Sync); UNGUARDED_PARAMETERS] =
+            [&self.key, &self.data, &self.is_binary, &self.ttl_millis, &self.etag];
+        let of_guard = guard.into_iter().flat_map(|Guard { key, etag }| [key as _, etag as _]);
+        columns.into_iter().chain(of_guard).collect()
     }
 
     /// Whether the step's condition held, given the number of rows that its statement matched.
@@ -377,6 +411,8 @@ fn steps(changes: &[Change], version: Version) -> Result<Vec<Step<'_>>, ApplyErr
     let mut steps = BTreeMap::new();
     for change in changes {
         let mut step = Step::new(change, version)?;
+
+        // A later change replaces an earlier one of its key, but inherits the condition. Two different conditions cannot both hold.
         if let Some(Step { condition, etag, .. }) = steps.get(step.key)
             && *condition != Condition::Nothing
         {
@@ -404,13 +440,13 @@ struct Layout {
     expires: &'static str,
     updated: &'static str,
     /// The column that marks binary values, to follow `value`.
-    flag: &'static str,
+    binary_column: &'static str,
     /// What a write stores in those columns.
-    kept: &'static str,
+    stored: &'static str,
     /// What a read selects: the bytes, and whether they are binary.
     data: &'static str,
     /// The assignment of a new etag, to follow the others.
-    tag: &'static str,
+    assign_etag: &'static str,
 }
 
 impl Statements {
@@ -420,38 +456,40 @@ impl Statements {
             (Change::Set(_), Condition::Absent) => &self.set_absent,
             (Change::Set(_), Condition::Etag(_)) => &self.set_matching,
             (Change::Delete(_), Condition::Nothing) => &self.delete,
-            (Change::Delete(_), Condition::Absent) => &self.present,
+            (Change::Delete(_), Condition::Absent) => &self.exists,
             (Change::Delete(_), Condition::Etag(_)) => &self.delete_matching,
         }
     }
 
-    fn new(tables: &Tables, is_guarded: bool) -> Self {
+    fn new(tables: &Tables, writes: Writes) -> Self {
         let Tables { version, state, .. } = tables;
 
-        let Layout { etag, expires, updated, flag, kept, data, tag } = match version {
-            Version::One => Layout {
-                etag: "xmin::text",
-                expires: "expiredate",
-                updated: "updatedate",
-                flag: ", isbinary",
-                kept: "CASE WHEN $3 THEN to_jsonb(translate(encode($2, 'base64'), E'\\n', '')) ELSE convert_from($2, 'UTF8')::jsonb END, $3",
-                data: "CASE WHEN isbinary THEN decode(value #>> '{}', 'base64') ELSE convert_to(value::text, 'UTF8') END, isbinary",
-                tag: "",
-            },
-            Version::Two => Layout {
-                etag: "etag::text",
-                expires: "expires_at",
-                updated: "updated_at",
-                flag: "",
-                kept: "$2",
-                data: "value, true",
-                tag: ", etag = gen_random_uuid()",
-            },
-        };
+        let Layout { etag, expires, updated, binary_column, stored, data, assign_etag } =
+            match version {
+                Version::One => Layout {
+                    etag: "xmin::text",
+                    expires: "expiredate",
+                    updated: "updatedate",
+                    binary_column: ", isbinary",
+                    stored: "CASE WHEN $3 THEN to_jsonb(translate(encode($2, 'base64'), E'\\n', '')) ELSE convert_from($2, 'UTF8')::jsonb END, $3",
+                    data: "CASE WHEN isbinary THEN decode(value #>> '{}', 'base64') ELSE convert_to(value::text, 'UTF8') END, isbinary",
+                    assign_etag: "",
+                },
+                Version::Two => Layout {
+                    etag: "etag::text",
+                    expires: "expires_at",
+                    updated: "updated_at",
+                    binary_column: "",
+                    stored: "$2",
+                    data: "value, true",
+                    assign_etag: ", etag = gen_random_uuid()",
+                },
+            };
 
-        let until = "now() + $4 * interval '1 millisecond'";
+        let expiry = "now() + $4 * interval '1 millisecond'";
         let live = format!("({expires} IS NULL OR {expires} > now())");
-        let change = |text: String| {
+
+        let write = |text: String| {
             let types = [
                 Type::TEXT,
                 Type::BYTEA,
@@ -461,17 +499,20 @@ impl Statements {
                 Type::TEXT,
                 Type::TEXT,
             ];
-            if is_guarded {
-                return Sql::new(text.replace("$1", &guard::key(tables)), types);
+            match writes {
+                Writes::Guarded => Sql::new(text.replace("$1", &guard::key(tables)), types),
+                Writes::Unguarded => Sql::new(text, &types[..UNGUARDED_PARAMETERS]),
             }
-            Sql::new(text, &types[..5])
         };
 
-        let new =
-            format!("(value{flag}, {expires}, {updated}) = ROW ({kept}, {until}, now()){tag}");
-        let set = format!(
-            "INSERT INTO {state} AS t (key, value{flag}, {expires}) VALUES ($1, {kept}, {until}) ON CONFLICT (key) DO UPDATE SET {new}"
+        let assignments = format!(
+            "(value{binary_column}, {expires}, {updated}) = ROW ({stored}, {expiry}, now()){assign_etag}"
         );
+        let set = format!(
+            "INSERT INTO {state} AS t (key, value{binary_column}, {expires}) VALUES ($1, {stored}, {expiry}) ON CONFLICT (key) DO UPDATE SET {assignments}"
+        );
+
+        // `item` reads these by position.
         let columns =
             format!("key, {data}, {etag}, (extract(epoch FROM {expires}) * 1000)::bigint");
         let with_guard = |wanted: &str, kind: Type| {
@@ -499,17 +540,18 @@ impl Statements {
                 ),
                 [Type::INT8, Type::TEXT, Type::INT8],
             ),
-            set_absent: change(format!("{set} WHERE t.{expires} <= now()")),
-            set: change(set),
-            set_matching: change(format!(
-                "UPDATE {state} SET {new} WHERE key = $1 AND {etag} = $5 AND {live}"
+            // A row that has expired, but is not removed yet, counts as absent.
+            set_absent: write(format!("{set} WHERE t.{expires} <= now()")),
+            set: write(set),
+            set_matching: write(format!(
+                "UPDATE {state} SET {assignments} WHERE key = $1 AND {etag} = $5 AND {live}"
             )),
-            delete: change(format!("DELETE FROM {state} WHERE key = $1")),
-            delete_matching: change(format!(
+            delete: write(format!("DELETE FROM {state} WHERE key = $1")),
+            delete_matching: write(format!(
                 "DELETE FROM {state} WHERE key = $1 AND {etag} = $5 AND {live}"
             )),
-            present: change(format!("SELECT 1 FROM {state} WHERE key = $1 AND {live}")),
-            expired: Sql::new(
+            exists: write(format!("SELECT 1 FROM {state} WHERE key = $1 AND {live}")),
+            delete_expired: Sql::new(
                 format!(
                     "DELETE FROM {state} WHERE {expires} < now() AND key = ANY(ARRAY(\
                      SELECT key FROM {state} WHERE {expires} < now() LIMIT {EXPIRED_AT_ONCE} FOR UPDATE SKIP LOCKED))"
@@ -545,6 +587,7 @@ impl ExternalStore for StateStore {
                 let rows = self.inner.read(&self.inner.statements.get, &[key]).await?;
                 return Ok(vec![rows.first().map(|row| item(row).item)]);
             }
+
             let rows = self.inner.read(&self.inner.statements.get_many, &[&possible]).await?;
             let rows = rows.iter().map(item).map(|entry| (entry.key, entry.item));
             let by_key: BTreeMap<String, Item> = rows.collect();
@@ -568,9 +611,10 @@ impl ExternalStore for StateStore {
             let limit = i64::try_from(limit.clamp(1, limits::PAGE_ENTRIES_MAX)).unwrap_or(1);
             let values: Values<'_> = &[&after, &prefix, &limit];
             let rows = self.inner.read(&self.inner.statements.list, values).await?;
-            let full = usize::try_from(limit) == Ok(rows.len());
-            let next =
-                if full { rows.last().map(|row| row.get::<_, i64>(5).to_string()) } else { None };
+
+            let is_full_page = usize::try_from(limit) == Ok(rows.len());
+            let row_id = |row: &Row| row.get::<_, i64>(5).to_string();
+            let next = if is_full_page { rows.last().map(row_id) } else { None };
             Ok(Listing { entries: rows.iter().map(item).collect(), next })
         })
     }
@@ -600,6 +644,7 @@ impl Guarded for StateStore {
                 [key] => self.inner.read(&statements.get_with_guard, &[key, &guard]).await?,
                 _ => self.inner.read(&statements.get_many_with_guard, &[&keys, &guard]).await?,
             };
+
             let mut by_key: BTreeMap<_, _> =
                 rows.iter().map(item).map(|entry| (entry.key, entry.item)).collect();
             let etag = by_key.remove(guard).map(|item| item.etag);
@@ -614,17 +659,18 @@ impl Guarded for StateStore {
         due: Deadline,
     ) -> BoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
-            let (guard_key, guard_etag) = guard;
+            let (key, etag) = guard;
+            let guard = Guard { key, etag };
             match self.inner.apply(&changes, Some(guard), due).await {
                 // A statement that matches no row may not have looked at the guard.
-                Err(ApplyError::EtagMismatch { key }) if key != guard_key => {
+                Err(ApplyError::EtagMismatch { key }) if key != guard.key => {
                     let (_, etag) = self
-                        .get_with_guard(guard_key, &[])
+                        .get_with_guard(guard.key, &[])
                         .await
                         .map_err(GetError::before_write)?;
-                    let holds = etag.as_deref() == Some(guard_etag);
+                    let guard_holds = etag.as_deref() == Some(guard.etag);
                     Err(ApplyError::EtagMismatch {
-                        key: if holds { key } else { guard_key.to_owned() },
+                        key: if guard_holds { key } else { guard.key.to_owned() },
                     })
                 }
                 result => result,

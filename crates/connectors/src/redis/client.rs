@@ -52,25 +52,37 @@ pub struct RedisClient(Arc<RedisClientInner>);
 struct RedisClientInner {
     target: RedisTarget,
     context: ConnectorContext,
+    /// Empty until the first command, and after the connection was found unusable.
     shared: ArcSwapOption<SharedConnection>,
-    /// Single flight for connecting, with the cached failure and its expiry.
-    connecting: Arc<Mutex<Option<(Mono, RedisFault)>>>,
-    connections: AtomicU64,
+    /// Single flight for connecting.
+    connecting: Arc<Mutex<Option<CachedFailure>>>,
+    next_connection_number: AtomicU64,
     sentinels: Option<Arc<Sentinels>>,
     cluster_nodes: KnownNodes,
     /// Whether the component is known to write.
     writes: AtomicBool,
 }
 
+/// A failed connect. Commands that queued behind it get its error, instead of each waiting for a timeout of its own.
+struct CachedFailure {
+    until: Mono,
+    fault: RedisFault,
+}
+
 struct SharedConnection {
+    /// Tells it from its successors, which a late error of this one must not discard.
     number: u64,
     connection: Connection,
     /// The primary that the sentinels named.
     primary: Option<Address>,
 }
 
-/// A new connection, and the primary that the sentinels named for it.
-type Connected = (Connection, Option<Address>);
+/// A new connection.
+struct Connected {
+    connection: Connection,
+    /// The primary that the sentinels named for it.
+    primary: Option<Address>,
+}
 
 /// One page of a `SCAN`.
 pub(super) struct ScanPage {
@@ -83,6 +95,22 @@ pub(super) struct ScanPage {
     pub(super) nodes: String,
     /// Whether another server has answered. The library turns to any when one is unavailable, and its map of slots may be old.
     pub(super) is_of_another: bool,
+}
+
+/// The reply to a `SCAN`: the next cursor, and the keys.
+type ScanReply = (String, Vec<Vec<u8>>);
+
+impl ScanPage {
+    fn new(reply: ScanReply, info: Option<redis::InfoDict>, nodes: String) -> Self {
+        let (cursor, keys) = reply;
+        Self {
+            cursor,
+            keys: keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect(),
+            run: info.and_then(|info| info.get("run_id")).unwrap_or_default(),
+            nodes,
+            is_of_another: false,
+        }
+    }
 }
 
 impl RedisClient {
@@ -111,7 +139,7 @@ impl RedisClient {
             context: context.clone(),
             shared: ArcSwapOption::empty(),
             connecting: Arc::default(),
-            connections: AtomicU64::default(),
+            next_connection_number: AtomicU64::default(),
             sentinels,
             cluster_nodes: KnownNodes::default(),
             writes: AtomicBool::default(),
@@ -150,10 +178,10 @@ impl RedisClient {
 
     /// Ends when the sentinels name another primary, and never without sentinels. Unshared connections are to be closed then.
     pub(super) fn switched(&self) -> BoxFuture<'static, ()> {
-        self.0
-            .sentinels
-            .as_ref()
-            .map_or_else(|| Box::pin(std::future::pending()) as _, |sentinels| sentinels.switched())
+        match &self.0.sentinels {
+            Some(sentinels) => sentinels.switched(),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     /// The route of `key`: its slot in a cluster, and otherwise the same for all keys.
@@ -217,30 +245,22 @@ impl RedisClient {
         let mut pipeline = Pipeline::new();
         pipeline.add_command(command.clone()).cmd("INFO").arg("server");
 
-        let scanned = |(cursor, keys): (String, Vec<Vec<u8>>),
-                       info: Option<redis::InfoDict>,
-                       nodes| ScanPage {
-            cursor,
-            keys: keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect(),
-            run: info.and_then(|info| info.get("run_id")).unwrap_or_default(),
-            nodes,
-            is_of_another: false,
-        };
         let Connection::Cluster(cluster) = &shared.connection else {
             return match self.read_all(&pipeline).await {
                 Ok((page, info)) => {
                     self.check_has_all_keys(&info).await?;
-                    Ok(scanned(page, Some(info), String::new()))
+                    Ok(ScanPage::new(page, Some(info), String::new()))
                 }
                 // The user may not be allowed to run `INFO`.
                 Err(fault) if fault.code().is_some() => {
-                    Ok(scanned(self.read(command).await?, None, String::new()))
+                    Ok(ScanPage::new(self.read(command).await?, None, String::new()))
                 }
                 Err(fault) => Err(fault),
             };
         };
-        pipeline.cmd("CLUSTER").arg("NODES");
 
+        // In one pipeline, so that the server that has scanned also says who it is.
+        pipeline.cmd("CLUSTER").arg("NODES");
         let route = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
         let replies = cluster.clone().route_pipeline(pipeline, 0, 3, route).await;
         let replies = replies.and_then(|mut replies| {
@@ -259,7 +279,7 @@ impl RedisClient {
             // A new connection reads the map again.
             self.0.shared.store(None);
         }
-        Ok(ScanPage { is_of_another: !is_primary, ..scanned(page, info, nodes) })
+        Ok(ScanPage { is_of_another: !is_primary, ..ScanPage::new(page, info, nodes) })
     }
 
     /// Fails if a server with this `INFO` is one of several primaries, since it lists only its own keys.
@@ -335,7 +355,7 @@ impl RedisClient {
     /// If connecting fails.
     pub async fn dedicated(&self, block: Duration) -> Result<Connection, RedisFault> {
         let limit = self.0.target.response_timeout.map(|limit| limit + block);
-        Ok(self.connect_until(self.due(), || self.0.connect(limit, None)).await?.0)
+        Ok(self.connect_until(self.due(), || self.0.connect(limit, None)).await?.connection)
     }
 
     /// Opens a subscriber connection, which does not reconnect. In a cluster it goes to one server, which receives
@@ -374,27 +394,29 @@ impl RedisClient {
     async fn connect(&self) -> Result<Arc<SharedConnection>, RedisFault> {
         let inner = &self.0;
         let mut last_failure = inner.connecting.lock().await;
+        // Another command may have connected while this one waited for the lock.
         if let Some(shared) = inner.current() {
             return Ok(shared);
         }
 
         let world = &*inner.context.world;
-        if let Some((until, fault)) = &*last_failure
+        if let Some(CachedFailure { until, fault }) = &*last_failure
             && world.mono() < *until
         {
             return Err(fault.clone());
         }
         *last_failure = None;
 
-        let number = inner.connections.fetch_add(1, Ordering::Relaxed);
+        let number = inner.next_connection_number.fetch_add(1, Ordering::Relaxed);
         match self.connect_with_retries(number).await {
-            Ok((connection, primary)) => {
+            Ok(Connected { connection, primary }) => {
                 let shared = Arc::new(SharedConnection { number, connection, primary });
                 inner.shared.store(Some(Arc::clone(&shared)));
                 Ok(shared)
             }
             Err(fault) => {
-                *last_failure = Some((world.mono().plus(FAILURE_TTL), fault.clone()));
+                let until = world.mono().plus(FAILURE_TTL);
+                *last_failure = Some(CachedFailure { until, fault: fault.clone() });
                 Err(fault)
             }
         }
@@ -409,7 +431,7 @@ impl RedisClient {
             let connecting = || self.0.connect(target.response_timeout, Some((self, number)));
             let outcome = self.connect_until(due, connecting).await;
             if outcome.is_err() {
-                self.0.sentinels.iter().for_each(|sentinels| sentinels.turn_to_next());
+                self.0.turn_to_next_sentinel();
             }
 
             let is_transient = outcome.as_ref().is_err_and(RedisFault::is_transient);
@@ -443,6 +465,7 @@ impl RedisClient {
                 outcome = within(&*context.world, due, connecting()) => break outcome,
             }
         };
+
         let outcome = outcome
             .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
         outcome.map_err(|error| RedisFault::connecting(target, &error))
@@ -450,15 +473,16 @@ impl RedisClient {
 
     /// Converts `error`, and discards the shared connection if it is no longer usable.
     fn failed(&self, shared: &SharedConnection, error: &RedisError) -> RedisFault {
-        let lost = matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse);
-        let moved = matches!(error.code(), Some("READONLY" | "NOAUTH"));
+        let is_lost = matches!(error.kind(), ErrorKind::Io | ErrorKind::Parse);
+        let is_turned_away = matches!(error.code(), Some("READONLY" | "NOAUTH"));
         if error.code() == Some("READONLY") {
             self.0.writes.store(true, Ordering::Relaxed);
-            self.0.sentinels.iter().for_each(|sentinels| sentinels.turn_to_next());
+            self.0.turn_to_next_sentinel();
         }
-        if !self.is_cluster() && (lost || moved) {
+
+        if !self.is_cluster() && (is_lost || is_turned_away) {
             self.0.forget(shared.number);
-        } else if lost || error.kind() == ErrorKind::ClusterConnectionNotFound {
+        } else if is_lost || error.kind() == ErrorKind::ClusterConnectionNotFound {
             self.replace(shared.number);
         }
         RedisFault::of(&self.0.target, error)
@@ -475,15 +499,18 @@ impl RedisClient {
         let replacing = async move {
             let inner = &*client.0;
             let connecting = || inner.connect(inner.target.response_timeout, None);
-            if let Ok((connection, primary)) = client.connect_until(client.due(), connecting).await
+            if let Ok(Connected { connection, primary }) =
+                client.connect_until(client.due(), connecting).await
             {
-                let number = inner.connections.fetch_add(1, Ordering::Relaxed);
+                let number = inner.next_connection_number.fetch_add(1, Ordering::Relaxed);
                 inner.shared.store(Some(Arc::new(SharedConnection {
                     number,
                     connection,
                     primary,
                 })));
             }
+
+            // The lock is kept a little longer, so that a stream of errors does not become a stream of connects.
             inner.context.world.sleep(FAILURE_TTL).await;
             drop(single_flight);
         };
@@ -495,10 +522,16 @@ impl RedisClientInner {
     /// The shared connection, unless its server has ceased to be the primary.
     fn current(&self) -> Option<Arc<SharedConnection>> {
         let shared = self.shared.load_full()?;
-        self.sentinels
-            .as_ref()
-            .is_none_or(|sentinels| sentinels.names(shared.primary.as_ref()))
-            .then_some(shared)
+        match &self.sentinels {
+            Some(sentinels) if !sentinels.names(shared.primary.as_ref()) => None,
+            _ => Some(shared),
+        }
+    }
+
+    fn turn_to_next_sentinel(&self) {
+        if let Some(sentinels) = &self.sentinels {
+            sentinels.turn_to_next();
+        }
     }
 
     /// The primary that the sentinels name, or a node of the cluster that answers.
@@ -521,7 +554,8 @@ impl RedisClientInner {
         let primary = self.server().await?;
         if let (Kind::Cluster, Some(seed)) = (&self.target.kind, &primary) {
             let cluster = self.target.cluster(seed, response_timeout)?;
-            return Ok((Connection::Cluster(cluster.get_async_generic_connection().await?), None));
+            let connection = Connection::Cluster(cluster.get_async_generic_connection().await?);
+            return Ok(Connected { connection, primary: None });
         }
 
         let client = self.target.client(primary.as_ref())?;
@@ -560,10 +594,11 @@ impl RedisClientInner {
         // A server accepts connections while it is still loading its data.
         match redis::cmd("PING").exec_async(&mut connection).await {
             Err(error) if error.code() == Some("LOADING") => Err(error),
-            _ => Ok((Connection::Node(connection), primary)),
+            _ => Ok(Connected { connection: Connection::Node(connection), primary }),
         }
     }
 
+    /// Discards the shared connection, unless another has already replaced the one of this `number`.
     fn forget(&self, number: u64) {
         let current = self.shared.load();
         if current.as_ref().is_some_and(|current| current.number == number) {

@@ -35,6 +35,8 @@ const LEAVE_WAIT: Duration = Duration::from_millis(100);
 const BATCH_MAX: usize = 1_000;
 /// The id before the first entry.
 const START: &str = "0-0";
+/// In place of an id: the entries that no consumer of the group has got yet.
+const NEW_ENTRIES: &str = ">";
 /// The in-flight limit of a component that names none.
 const CONCURRENCY: u32 = 10;
 /// Upper bound of all durations.
@@ -42,7 +44,7 @@ const TIME_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Deletes a consumer. Its pending entries move to the consumer that all Dapr runtimes share, with an idle time that lets
 /// others claim them at once. A consumer with too many pending entries stays.
-const REMOVE: &str = r"
+const REMOVE_CONSUMER: &str = r"
     local topic, group, consumer, idle = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
     for _ = 1, 100 do
         local ids = {}
@@ -58,7 +60,7 @@ const REMOVE: &str = r"
 
 /// Runs commands, each of which follows its number of words. Unlike a transaction, a script is redirected while its slot
 /// migrates.
-const EACH: &str = r"
+const RUN_EACH: &str = r"
     local at = 1
     while at <= #ARGV do
         local last = at + tonumber(ARGV[at])
@@ -105,22 +107,29 @@ impl Streams {
 
         let claim_interval = time("redeliverInterval", Duration::from_secs(15))?;
         let claim_after = time("processingTimeout", Duration::from_secs(60))?;
-        let depth =
-            settings.integer("queueDepth", 0..=100_000)?.filter(|depth| *depth > 0).unwrap_or(100);
+        let depth = match settings.integer("queueDepth", 0..=100_000)? {
+            None | Some(0) => 100,
+            Some(depth) => depth,
+        };
         let concurrency = settings.integer("concurrency", 1..=10_000)?;
+        let max_len = settings.integer("maxLenApprox", 0..=i64::MAX)?;
+        let stream_ttl = time("streamTTL", Duration::ZERO)?;
+
+        // Either limit is off when it is zero.
         let options = StreamOptions {
             claim_after,
             claim_interval,
             queue_depth: usize::try_from(depth).unwrap_or(usize::MAX),
             concurrency: concurrency.and_then(|count| u32::try_from(count).ok()),
-            max_len: settings.integer("maxLenApprox", 0..=i64::MAX)?.filter(|length| *length > 0),
-            stream_ttl: Some(time("streamTTL", Duration::ZERO)?).filter(|ttl| !ttl.is_zero()),
+            max_len: max_len.filter(|length| *length > 0),
+            stream_ttl: (!stream_ttl.is_zero()).then_some(stream_ttl),
         };
         if options.max_len.is_some() && options.stream_ttl.is_some() {
             let wanted =
                 "to be left out where maxLenApprox is set: only one of them can trim a stream";
             return Err(settings.malformed("streamTTL", wanted));
         }
+
         let client = RedisClient::open(settings, context)?.for_writes();
         Ok(Self { client, context: context.clone(), options })
     }
@@ -136,6 +145,7 @@ impl Streams {
         }
         add.arg("*").arg("data").arg(&message.data[..]);
 
+        // A dead letter or a redrive gets back the fields that its producer had added to the entry.
         let mut metadata = Cow::Borrowed(&message.metadata);
         if let Some(fields) = message.metadata.get(ORIGINAL) {
             metadata.to_mut().remove(ORIGINAL);
@@ -166,7 +176,7 @@ impl ExternalBroker for Streams {
                 self.client.write(&self.append(topic, message)).await
             } else if self.client.is_cluster() {
                 let mut batch = cmd("EVAL");
-                batch.arg(EACH).arg(1).arg(topic);
+                batch.arg(RUN_EACH).arg(1).arg(topic);
                 for add in messages.iter().map(|message| self.append(topic, message)) {
                     batch.arg(add.args_iter().len());
                     for word in add.args_iter() {
@@ -200,10 +210,10 @@ impl ExternalBroker for Streams {
             create.arg("CREATE").arg(topic).arg(group).arg("0").arg("MKSTREAM");
             if let Err(fault) = self.client.write::<Value>(&create).await {
                 // A full server, or one that does not permit this, refuses it before it looks for the group.
-                let mut look = cmd("XPENDING");
-                look.arg(topic).arg(group);
+                let mut probe = cmd("XPENDING");
+                probe.arg(topic).arg(group);
                 let exists = match fault.code() {
-                    Some("OOM" | "NOPERM") => self.client.read::<Value>(&look).await.is_ok(),
+                    Some("OOM" | "NOPERM") => self.client.read::<Value>(&probe).await.is_ok(),
                     code => code == Some("BUSYGROUP"),
                 };
                 if !exists {
@@ -211,16 +221,16 @@ impl ExternalBroker for Streams {
                 }
             }
 
+            // Before connecting, so that a change of the primary meanwhile is not missed.
             let switched = self.client.switched();
             let connection = self.client.dedicated(BLOCK).await.map_err(refused)?;
             // Claim the entries of departed members immediately.
-            let state = Position {
-                connection,
-                switched,
+            let progress = ReadProgress {
                 pending_cursor: Some(Receipt::default()),
                 claim_at: Mono(0),
-                check_at: Mono(0),
+                gap_check_at: Mono(0),
             };
+            let state = ReadState { connection, switched, progress };
 
             let system = format!("{}/{}", self.client.place(), self.client.database());
             let source = Source { system, topic: topic.to_owned(), group: group.to_owned() };
@@ -239,7 +249,11 @@ impl ExternalBroker for Streams {
     }
 
     fn in_flight(&self, general: Option<u32>) -> Option<u32> {
-        self.options.concurrency.into_iter().chain(general).min().or(self.default_in_flight())
+        match (self.options.concurrency, general) {
+            (Some(own), Some(general)) => Some(own.min(general)),
+            (Some(limit), None) | (None, Some(limit)) => Some(limit),
+            (None, None) => self.default_in_flight(),
+        }
     }
 
     fn default_in_flight(&self) -> Option<u32> {
@@ -272,8 +286,8 @@ struct StreamReader {
     topic: String,
     group: String,
     name: String,
-    /// `None` once the consumer has left its group.
-    state: Mutex<Option<Position>>,
+    /// `None` once the consumer has left its group, or its server is no longer the primary.
+    state: Mutex<Option<ReadState>>,
     /// The entries that were acknowledged since the latest read began.
     just_settled: parking_lot::Mutex<Vec<Receipt>>,
     _membership: Arc<Membership>,
@@ -283,18 +297,23 @@ struct StreamReader {
 #[error("another server has become the primary")]
 struct PrimaryChanged;
 
-/// A consumer's read state.
-struct Position {
+/// What only one read at a time may use.
+struct ReadState {
     /// The connection for blocking commands.
     connection: Connection,
     /// Ends when the connection's server is no longer the primary.
     switched: BoxFuture<'static, ()>,
+    progress: ReadProgress,
+}
+
+/// What a consumer has to do before it reads new entries.
+struct ReadProgress {
     /// Cursor in the consumer's own pending entries, which are read again after a reconnect.
     pending_cursor: Option<Receipt>,
     /// When to claim idle entries next.
     claim_at: Mono,
     /// When to look for trimmed entries next.
-    check_at: Mono,
+    gap_check_at: Mono,
 }
 
 impl StreamReader {
@@ -307,7 +326,7 @@ impl StreamReader {
         reply.map_err(|error| self.client.explain(&error))
     }
 
-    /// Reads after `from`: the consumer's own entries after an id, or new ones after `>`.
+    /// Reads after `from`: the consumer's own entries after an id, or [`NEW_ENTRIES`].
     async fn read(
         &self,
         connection: &mut Connection,
@@ -316,7 +335,7 @@ impl StreamReader {
     ) -> Result<Entries, RedisFault> {
         let mut read = cmd("XREADGROUP");
         read.arg("GROUP").arg(&self.group).arg(&self.name).arg("COUNT").arg(max);
-        if from == ">" {
+        if from == NEW_ENTRIES {
             read.arg("BLOCK").arg(BLOCK.as_millis().to_string());
         }
         read.arg("STREAMS").arg(&self.topic).arg(from);
@@ -367,6 +386,7 @@ impl StreamReader {
             if let Some(Value::Array(deleted)) = reply.next() {
                 self.warn_of_trimmed(deleted.len());
             }
+
             from = next.unwrap_or_else(|| START.to_owned());
             if !claimed.is_empty() || from == START {
                 return Ok(claimed);
@@ -450,14 +470,19 @@ impl StreamReader {
     async fn receive(
         &self,
         connection: &mut Connection,
-        pending_cursor: &mut Option<Receipt>,
-        (claim_at, check_at): (&mut Mono, &mut Mono),
+        progress: &mut ReadProgress,
         max: usize,
     ) -> Result<Vec<Received>, RedisFault> {
+        let ReadProgress { pending_cursor, claim_at, gap_check_at } = progress;
         self.just_settled.lock().clear();
+
         while let Some(after) = pending_cursor {
             let Entries { messages, trimmed } = self.read(connection, &id(*after), max).await?;
-            *pending_cursor = messages.last().map(|last| last.receipt).max(trimmed.last().copied());
+            // An empty page leaves no cursor, which ends the loop.
+            let last_message = messages.last().map(|last| last.receipt);
+            *pending_cursor = last_message.max(trimmed.last().copied());
+
+            // Trimmed entries cannot be delivered, and would stay pending.
             self.warn_of_trimmed(trimmed.len());
             self.acknowledge(trimmed).await?;
             if !messages.is_empty() {
@@ -465,6 +490,7 @@ impl StreamReader {
             }
         }
 
+        // The next claim is put off only when one finds nothing, so a backlog is taken over without pauses.
         if *claim_at <= self.world.mono() {
             let claimed = self.claim(connection, self.options.claim_after, max).await?;
             if !claimed.is_empty() {
@@ -472,34 +498,36 @@ impl StreamReader {
             }
             *claim_at = self.world.mono().plus(self.options.claim_interval);
         }
-        if *check_at <= self.world.mono() {
+
+        if *gap_check_at <= self.world.mono() {
             let pause = self.check_for_gap(connection).await?;
-            *check_at = self.world.mono().plus(pause);
+            *gap_check_at = self.world.mono().plus(pause);
         }
-        Ok(self.read(connection, ">", max).await?.messages)
+
+        Ok(self.read(connection, NEW_ENTRIES, max).await?.messages)
     }
 
     async fn acknowledge(&self, receipts: Vec<Receipt>) -> Result<(), RedisFault> {
-        let command = |cmd: &mut Cmd| {
+        let before_ids = |cmd: &mut Cmd| {
             cmd.arg("XACK").arg(&self.topic).arg(&self.group);
         };
-        self.for_entries(&receipts, command, |_| {}).await?;
+        self.for_entries(&receipts, before_ids, |_| {}).await?;
         self.just_settled.lock().extend(receipts);
         Ok(())
     }
 
-    /// Runs `command`, with the stream and the group, for each chunk of `receipts`.
+    /// Runs one command for each chunk of `receipts`. The two functions write the words before and after its ids.
     async fn for_entries(
         &self,
         receipts: &[Receipt],
-        command: impl Fn(&mut Cmd),
-        end: impl Fn(&mut Cmd),
+        before_ids: impl Fn(&mut Cmd),
+        after_ids: impl Fn(&mut Cmd),
     ) -> Result<(), RedisFault> {
         for chunk in receipts.chunks(BATCH_MAX) {
             let mut cmd = Cmd::new();
-            command(&mut cmd);
+            before_ids(&mut cmd);
             cmd.arg(chunk.iter().map(|receipt| id(*receipt)).collect::<Vec<_>>());
-            end(&mut cmd);
+            after_ids(&mut cmd);
             self.client.write::<Value>(&cmd).await?;
         }
         Ok(())
@@ -511,15 +539,17 @@ impl Reader for StreamReader {
         Box::pin(async move {
             let max = max.min(self.options.queue_depth);
             let mut state = self.state.lock().await;
-            let Some(position) = &mut *state else { return std::future::pending().await };
-            let Position { connection, switched, pending_cursor, claim_at, check_at } = position;
+            let Some(ReadState { connection, switched, progress }) = &mut *state else {
+                return std::future::pending().await;
+            };
+
             tokio::select! {
                 biased;
                 () = switched => {
                     *state = None;
                     Err(ConnectorError::new(PrimaryChanged))
                 }
-                read = self.receive(connection, pending_cursor, (claim_at, check_at), max) => {
+                read = self.receive(connection, progress, max) => {
                     read.map_err(ConnectorError::new)
                 }
             }
@@ -532,13 +562,14 @@ impl Reader for StreamReader {
 
     fn keep(&self, receipts: Vec<Receipt>) -> BoxFuture<'_, Result<(), ConnectorError>> {
         Box::pin(async move {
-            let command = |cmd: &mut Cmd| {
+            // Claiming its own entries resets their idle time. With `JUSTID`, that does not count as a delivery.
+            let before_ids = |cmd: &mut Cmd| {
                 cmd.arg("XCLAIM").arg(&self.topic).arg(&self.group).arg(&self.name).arg(0);
             };
-            let end = |cmd: &mut Cmd| {
+            let after_ids = |cmd: &mut Cmd| {
                 cmd.arg("JUSTID");
             };
-            self.for_entries(&receipts, command, end).await.map_err(ConnectorError::new)
+            self.for_entries(&receipts, before_ids, after_ids).await.map_err(ConnectorError::new)
         })
     }
 
@@ -548,13 +579,14 @@ impl Reader for StreamReader {
 
     fn give_back(&self, _: Vec<Receipt>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let position = self.state.lock().await.take();
+            let state = self.state.lock().await.take();
             let idle = self.options.claim_after.as_millis().to_string();
             let arguments = (&self.group, &self.name, idle);
+
             // The server may yet run a cancelled read, whose entries only a removal behind it on that connection gives back.
-            if let Some(Position { mut connection, .. }) = position {
+            if let Some(ReadState { mut connection, .. }) = state {
                 let mut remove = cmd("EVAL");
-                remove.arg(REMOVE).arg(1).arg(&self.topic).arg(&arguments);
+                remove.arg(REMOVE_CONSUMER).arg(1).arg(&self.topic).arg(&arguments);
                 let due = Deadline::after(&*self.world, LEAVE_WAIT);
                 drop(
                     within(&*self.world, due, self.query::<Value>(&mut connection, &remove)).await,
@@ -562,7 +594,7 @@ impl Reader for StreamReader {
             }
 
             // That removal never runs if the read stays blocked.
-            let source = Script::new(REMOVE);
+            let source = Script::new(REMOVE_CONSUMER);
             let mut remove = source.key(&self.topic);
             remove.arg(&arguments);
             if let Err(error) = self.client.run::<Value>(&source, &remove).await {
@@ -572,7 +604,7 @@ impl Reader for StreamReader {
     }
 }
 
-/// An entry's id, as the server writes it.
+/// An entry's id, as the server writes it. The receipt's `group` holds the time of the entry, in milliseconds.
 fn id(receipt: Receipt) -> String {
     format!("{}-{}", receipt.group, receipt.number)
 }
@@ -631,6 +663,7 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
     let fields = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value(fields).ok()?;
     let mut fields: BTreeMap<_, _> =
         fields.into_iter().map(|(name, value)| (text(&name), value)).collect();
+
     let (data, damage) = match fields.remove("data") {
         Some(data) => (data, None),
         // The dead letter shows what the entry has instead.
@@ -641,8 +674,10 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
         }
     };
 
-    let metadata = fields.get("metadata").map(|json| serde_json::from_slice(json));
+    // Another producer may use these names for something else, so a value that cannot be read is left out.
+    let metadata = fields.get("metadata").and_then(|json| serde_json::from_slice(json).ok());
     let expires = fields.get("expires").and_then(|at| std::str::from_utf8(at).ok()?.parse().ok());
+
     fields.retain(|name, _| !OWN_FIELDS.contains(&&**name));
     Some(Received {
         receipt,
@@ -650,7 +685,7 @@ fn received(receipt: Receipt, fields: Value) -> Option<Received> {
         id: id(receipt),
         data: data.into(),
         damage,
-        metadata: metadata.and_then(Result::ok).unwrap_or_default(),
+        metadata: metadata.unwrap_or_default(),
         published_at: Some(Wall(receipt.group)),
         expires_at: expires.map(Wall),
         ..Received::default()
