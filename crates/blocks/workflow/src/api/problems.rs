@@ -34,7 +34,7 @@ use std::{
 /// For each slot, how many instances with work are inspected, and how many with timers.
 const INSPECTED_MAX: usize = 32;
 /// How many rows of a slot are read for the backlog, and how many of an app to count a status.
-const OF_SLOT_MAX: usize = 1_000;
+const SLOT_ROWS_MAX: usize = 1_000;
 const COUNTED_MAX: usize = 10_000;
 /// How many of the last turns are searched for a sign of failures.
 const RECENT_TURNS: usize = 12;
@@ -68,16 +68,20 @@ pub(crate) async fn problems(
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let snapshot = &*snapshot;
     let now_us = workflows.hub().now_us();
-    let mut problems = Vec::new();
-    let mut active = stored_engines(snapshot, &MARKS, |key| key.0.into()).await?;
-    active.extend(stored_engines(snapshot, &TIMERS, |key| key.0.into()).await?);
+
+    // An engine without a mark or a timer has no instance that this search would inspect.
+    let mut active = stored_engines(snapshot, &MARKS, |(engine, ..)| engine.into()).await?;
+    active.extend(stored_engines(snapshot, &TIMERS, |(engine, ..)| engine.into()).await?);
     active.retain(|engine| apps.contains(engine.app()));
+
+    let mut problems = Vec::new();
     for engine in &active {
         let has_workers = !workflows.hub().ownership.members(engine).await?.is_empty();
-        let runs = running.contains(engine.app().as_str());
-        let search = Search { snapshot, engine, now_us, has_workers, runs };
+        let is_app_running = running.contains(engine.app().as_str());
+        let search = Search { snapshot, engine, now_us, has_workers, is_app_running };
         let app = engine.app();
-        let slots = try_join_all((0..SLOTS).map(|slot| search.slot(slot))).await?;
+        let slots = try_join_all((0..SLOTS).map(|slot| search.inspect_slot(slot))).await?;
+
         if has_workers && slots.iter().any(|slot| !slot.is_complete) {
             let what = "not all workflow instances were checked";
             let problem = ListedProblem::new(Severity::Warning, "not-checked", app, what);
@@ -124,24 +128,54 @@ struct Search<'a> {
     now_us: u64,
     has_workers: bool,
     /// Whether its app has a runtime.
-    runs: bool,
+    is_app_running: bool,
+}
+
+/// An activity that an instance of another app has requested.
+struct ActivityRequest {
+    caller: Caller,
+    /// The event with which the caller has scheduled it.
+    event: HistoryEvent,
+}
+
+/// What a look at the history of an instance has found.
+struct Diagnosis {
+    obstacle: Option<Obstacle>,
+    /// The events that were read to tell.
+    events: Vec<HistoryEvent>,
+}
+
+/// An activity that a worker has taken.
+struct RunningActivity {
+    /// The number of its event.
+    number: i32,
+    since_us: u64,
+}
+
+/// A timer of the instance `id`.
+struct InstanceTimer {
+    id: String,
+    due_us: u64,
 }
 
 impl Search<'_> {
     /// The problems in a slot. They are complete if all of its instances with work were inspected.
-    async fn slot(&self, slot: u32) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+    async fn inspect_slot(&self, slot: u32) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+        // One more than the limit shows whether any are left out.
         let marked = marked(self.snapshot, self.engine, slot, INSPECTED_MAX + 1).await?;
         let is_complete = marked.len() <= INSPECTED_MAX;
-        let mut instances: BTreeMap<_, _> = marked.into_iter().map(|id| (id, true)).collect();
+        let mut has_work_by_id: BTreeMap<_, _> = marked.into_iter().map(|id| (id, true)).collect();
+
         // The timers for purging lie between the others.
-        let timers = timed(self.snapshot, self.engine, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
-        for (id, due_us) in timers.into_iter().take(INSPECTED_MAX) {
-            *instances.entry(id).or_default() |= due_us <= self.now_us;
+        let timers =
+            timers_before(self.snapshot, self.engine, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
+        for InstanceTimer { id, due_us } in timers.into_iter().take(INSPECTED_MAX) {
+            *has_work_by_id.entry(id).or_default() |= due_us <= self.now_us;
         }
 
         let mut problems = Vec::new();
-        for (id, has_work) in instances {
-            match self.instance(&id, has_work).await {
+        for (id, has_work) in has_work_by_id {
+            match self.inspect_instance(&id, has_work).await {
                 // The history of another app is inspected by the runtimes that can read it.
                 Err(fault) if Lack::of(&fault).is_some() => {}
                 problem => problems.extend(problem?),
@@ -150,7 +184,7 @@ impl Search<'_> {
         Ok(Findings { items: problems, is_complete })
     }
 
-    async fn instance(
+    async fn inspect_instance(
         &self,
         id: &str,
         has_work: bool,
@@ -170,18 +204,23 @@ impl Search<'_> {
         let is_request = request.is_some();
         let app = self.engine.app();
         let subject = match &request {
-            Some((caller, _)) => format!("the workflow {} of {}", caller.instance, caller.engine),
+            Some(ActivityRequest { caller, .. }) => {
+                format!("the workflow {} of {}", caller.instance, caller.engine)
+            }
             None => format!("the workflow {id} ({})", instance.name),
         };
         let problem = |severity, kind, what: &str, since_us: u64| {
             let problem = ListedProblem::new(severity, kind, app, format!("{subject} {what}"));
             let problem = problem.since(Wall(since_us / 1_000));
-            match (is_request, self.runs) {
-                (true, _) => problem.next("outrigger list"),
-                (false, false) => problem.next("outrigger list").about("workflow", id),
-                (false, true) => problem
+            if is_request {
+                // `id` is that of the request, and names no workflow that an operator could look at.
+                problem.next("outrigger list")
+            } else if self.is_app_running {
+                problem
                     .next(command_line("workflow history", &[id], Some(app)))
-                    .about("workflow", id),
+                    .about("workflow", id)
+            } else {
+                problem.next("outrigger list").about("workflow", id)
             }
         };
 
@@ -192,7 +231,7 @@ impl Search<'_> {
             let waited_us = self.now_us.saturating_sub(since_us);
             let severity =
                 if waited_us < UNSERVED_ERROR_US { Severity::Warning } else { Severity::Error };
-            let cause = if self.runs {
+            let cause = if self.is_app_running {
                 Obstacle::NoWorker.to_string()
             } else {
                 "the app does not run".to_owned()
@@ -201,9 +240,10 @@ impl Search<'_> {
             return Ok((waited_us >= UNSERVED_WARNING_US).then_some(problem));
         }
 
-        let (obstacle, events) = match request {
-            Some((_, event)) => (None, vec![event]),
-            None => self.obstacle(&keys, &instance).await?,
+        let Diagnosis { obstacle, events } = match request {
+            // A request has no history here, so it can only hang.
+            Some(request) => Diagnosis { obstacle: None, events: vec![request.event] },
+            None => self.diagnose(&keys, &instance).await?,
         };
         Ok(match obstacle {
             Some(Obstacle::Failing { activity, times, error }) => {
@@ -217,7 +257,7 @@ impl Search<'_> {
                     problem(Severity::Error, "workflow-stuck", "is stuck", instance.updated_us);
                 Some(self.with_retry(stuck.cause(why.to_string()), id, &instance))
             }
-            None => self.hanging(&instance).map(|(number, since_us)| {
+            None => self.hanging(&instance).map(|RunningActivity { number, since_us }| {
                 let what = format!(
                     "has an activity, {}, that does not end",
                     activity_name(&events, number)
@@ -231,42 +271,41 @@ impl Search<'_> {
 
     /// Makes a retry the next step of `problem`, if an error has paused the instance.
     fn with_retry(&self, problem: ListedProblem, id: &str, instance: &Instance) -> ListedProblem {
-        if !self.runs || !instance.needs_repair() {
+        if !self.is_app_running || !instance.needs_repair() {
             return problem;
         }
         problem.next(command_line("workflow retry", &[id], Some(self.engine.app())))
     }
 
-    /// An activity that another app has requested has no record. Returns one with its claim, and the caller and its event; `None`
+    /// An activity that another app has requested has no record. Returns a stand-in with its claim, and the request; `None`
     /// if the caller no longer waits.
     async fn request(
         &self,
         keys: &Keys,
-    ) -> Result<Option<(Instance, (Caller, HistoryEvent))>, StoreFault> {
+    ) -> Result<Option<(Instance, ActivityRequest)>, StoreFault> {
         let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
         let Some(message) = first.map(|row| row.value) else { return Ok(None) };
         let (Some(caller), Ok(event)) = (message.requested_by, decoded(&message.event)) else {
             return Ok(None);
         };
+
         let is_wanted = caller.wants(self.snapshot, event.event_id).await?;
         let instance =
             Instance { claims: message.claim.into_iter().collect(), ..Instance::default() };
-        Ok(is_wanted.then_some((instance, (caller, event))))
+        Ok(is_wanted.then_some((instance, ActivityRequest { caller, event })))
     }
 
-    /// What holds the instance up although its app has workers, and the events that were read to tell.
-    async fn obstacle(
-        &self,
-        keys: &Keys,
-        instance: &Instance,
-    ) -> Result<(Option<Obstacle>, Vec<HistoryEvent>), StoreFault> {
+    /// What holds the instance up although its app has workers.
+    async fn diagnose(&self, keys: &Keys, instance: &Instance) -> Result<Diagnosis, StoreFault> {
         if instance.is_stalled {
-            return Ok((Some(Obstacle::Stalled(instance.stall_reason.clone())), Vec::new()));
+            let obstacle = Some(Obstacle::Stalled(instance.stall_reason.clone()));
+            return Ok(Diagnosis { obstacle, events: Vec::new() });
         }
+
         // Each failure takes two events at least.
         let may_fail = instance.events > 2 * FAILURES_MIN || instance.failing.is_some();
         if !may_fail && instance.interruptions.is_empty() && self.hanging(instance).is_none() {
-            return Ok((None, Vec::new()));
+            return Ok(Diagnosis { obstacle: None, events: Vec::new() });
         }
 
         let mut events = last_events(self.snapshot, keys, RECENT_TURNS).await?;
@@ -275,24 +314,23 @@ impl Search<'_> {
         if has_failed || !instance.interruptions.is_empty() {
             events = last_events(self.snapshot, keys, TURNS_MAX).await?;
         }
-        let often = |why: &Obstacle| matches!(why, Obstacle::Failing { times, .. } if *times >= FAILURES_MIN);
-        let why = failing(&events)
-            .filter(often)
-            .or_else(|| failing_in_runs(instance, &events, FAILURES_MIN))
-            .or_else(|| interrupted(instance, &events));
-        Ok((why, events))
+
+        let obstacle = match failing(&events) {
+            Some(why @ Obstacle::Failing { times, .. }) if times >= FAILURES_MIN => Some(why),
+            _ => failing_in_runs(instance, &events, FAILURES_MIN)
+                .or_else(|| interrupted(instance, &events)),
+        };
+        Ok(Diagnosis { obstacle, events })
     }
 
-    /// The event number of the activity that has run longest and since when, if that is too long.
-    fn hanging(&self, instance: &Instance) -> Option<(i32, u64)> {
-        let running = instance
-            .claims
-            .iter()
-            .filter_map(|claim| Some((*claim.activities.first()?, claim.since_us)));
-        let longest = running.min_by_key(|(_, since_us)| *since_us);
-        longest.filter(|(_, since_us)| {
-            Duration::from_micros(self.now_us.saturating_sub(*since_us)) >= HANGS_AFTER
-        })
+    /// The activity that has run longest, if that is too long.
+    fn hanging(&self, instance: &Instance) -> Option<RunningActivity> {
+        let running = instance.claims.iter().filter_map(|claim| {
+            Some(RunningActivity { number: *claim.activities.first()?, since_us: claim.since_us })
+        });
+        let longest = running.min_by_key(|activity| activity.since_us)?;
+        let running_for = Duration::from_micros(self.now_us.saturating_sub(longest.since_us));
+        (running_for >= HANGS_AFTER).then_some(longest)
     }
 
     /// Since when the instance has had work; `None` if it has none.
@@ -304,12 +342,14 @@ impl Search<'_> {
         let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
         let sent_us =
             first.and_then(|row| decoded(&row.value.event).ok()?.timestamp.as_ref().map(micros));
-        let due = instance
+        let timers_due_us = instance
             .timers
             .iter()
             .filter(|timer| timer.due_us <= self.now_us && timer.number != PURGE_TIMER)
             .map(|timer| timer.due_us);
-        Ok(due.chain(sent_us).chain(instance.needs_worker().then_some(instance.updated_us)).min())
+        let own_work_us = instance.needs_worker().then_some(instance.updated_us);
+
+        Ok(timers_due_us.chain(sent_us).chain(own_work_us).min())
     }
 }
 
@@ -323,14 +363,15 @@ fn activity_name(events: &[HistoryEvent], number: i32) -> String {
 
 /// When `activity` has failed first in an earlier run, or else the time of the first of the last `times` failures.
 fn failing_since(instance: &Instance, events: &[HistoryEvent], activity: &str, times: u32) -> u64 {
-    let earlier = instance
-        .failing
-        .as_ref()
-        .filter(|failing| failing.name == activity)
-        .map(|failing| failing.since_us);
-    let failures = events.iter().rev().filter(|event| is_failure(event));
-    let first = || failures.take(times as usize).last()?.timestamp.as_ref().map(micros);
-    earlier.or_else(first).unwrap_or(instance.updated_us)
+    if let Some(earlier) = &instance.failing
+        && earlier.name == activity
+    {
+        return earlier.since_us;
+    }
+
+    let newest_first = events.iter().rev().filter(|event| is_failure(event));
+    let first = newest_first.take(times as usize).last();
+    first.and_then(|event| event.timestamp.as_ref()).map_or(instance.updated_us, micros)
 }
 
 fn is_failure(event: &HistoryEvent) -> bool {
@@ -342,9 +383,10 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
     let snapshot = &*snapshot;
     let now_us = workflows.hub().now_us();
+
     let mut instances = BTreeSet::new();
     for slot in 0..SLOTS {
-        let marked = marked(snapshot, engine, slot, OF_SLOT_MAX).await?;
+        let marked = marked(snapshot, engine, slot, SLOT_ROWS_MAX).await?;
         let inspected = marked.iter().take(INSPECTED_MAX);
         let waiting =
             try_join_all(inspected.map(|id| waits_for_other_apps(snapshot, engine, id))).await?;
@@ -354,15 +396,17 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
                 instances.insert(id);
             }
         }
-        let due = timed(snapshot, engine, slot, now_us + 1, OF_SLOT_MAX).await?;
-        instances.extend(due.into_iter().map(|(id, _)| id));
+
+        let due = timers_before(snapshot, engine, slot, now_us + 1, SLOT_ROWS_MAX).await?;
+        instances.extend(due.into_iter().map(|timer| timer.id));
     }
 
     if !instances.is_empty() {
+        // The suspended ones are taken out, and those with a running activity are put back.
         let mut suspended = with_status(snapshot, engine, OrchestrationStatus::Suspended).await?;
         suspended.retain(|id| instances.remove(id));
         let keys: Vec<_> =
-            suspended.iter().take(OF_SLOT_MAX).map(|id| Keys::new(engine, id)).collect();
+            suspended.iter().take(SLOT_ROWS_MAX).map(|id| Keys::new(engine, id)).collect();
         let records = try_join_all(keys.iter().map(|keys| current_record(snapshot, keys))).await?;
         for (id, record) in suspended.into_iter().zip(records) {
             if record.is_some_and(|record| !record.claims.is_empty()) {
@@ -370,6 +414,7 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
             }
         }
     }
+
     Ok(instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?)
 }
 
@@ -392,11 +437,12 @@ pub(crate) async fn gauges(
     running: BTreeSet<String>,
 ) -> Result<Vec<Sample>, StoreFault> {
     let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
-    let stored = stored_engines(&*snapshot, &BY_STATUS, |key| key.0.into()).await?;
+    let stored = stored_engines(&*snapshot, &BY_STATUS, |(engine, ..)| engine.into()).await?;
     let mut shown = BTreeSet::from_iter(running.into_iter().map(StorageName::from_text));
     shown.extend(stored.iter().map(|engine| engine.app().clone()));
     shown.retain(|app| apps.contains(app));
 
+    let [running_gauge, queued_gauge] = &GAUGES;
     let mut samples = Vec::new();
     for app in shown {
         let mut value = 0.0;
@@ -404,11 +450,11 @@ pub(crate) async fn gauges(
             value +=
                 with_status(&*snapshot, name, OrchestrationStatus::Running).await?.len() as f64;
         }
-        samples.push(Sample { gauge: &GAUGES[0], labels: vec![app.into()], value });
+        samples.push(Sample { gauge: running_gauge, labels: vec![app.into()], value });
     }
 
     for (labels, count) in flow::report::queued_counts(&*snapshot, apps).await? {
-        samples.push(Sample { gauge: &GAUGES[1], labels: labels.into(), value: count as f64 });
+        samples.push(Sample { gauge: queued_gauge, labels: labels.into(), value: count as f64 });
     }
     Ok(samples)
 }
@@ -420,7 +466,7 @@ async fn with_status(
 ) -> Result<Vec<String>, StoreFault> {
     let range = BY_STATUS.range(&(engine.clone(), listed(status).unwrap_or_default()));
     let scanned = Scan::new(snapshot, &BY_STATUS, range).limit(rows(COUNTED_MAX)).rows().await?;
-    Ok(scanned.into_iter().map(|row| row.key.2).collect())
+    Ok(scanned.into_iter().map(|row| row.key).map(|(.., id)| id).collect())
 }
 
 async fn marked(
@@ -433,17 +479,17 @@ async fn marked(
         .limit(rows(max))
         .rows()
         .await?;
-    Ok(scanned.into_iter().map(|row| row.key.2).collect())
+    Ok(scanned.into_iter().map(|row| row.key).map(|(.., id)| id).collect())
 }
 
-/// The instances with timers before `end_us`, each with the time, the earliest first.
-async fn timed(
+/// The earliest timers before `end_us`. Those for purging count towards `max`, but are left out.
+async fn timers_before(
     snapshot: &dyn Snapshot,
     engine: &EngineName,
     slot: u32,
     end_us: u64,
     max: usize,
-) -> Result<Vec<(String, u64)>, StoreFault> {
+) -> Result<Vec<InstanceTimer>, StoreFault> {
     let at = |time_us: u64| TIMERS.start_with(&(engine.clone(), slot, time_us));
     let scanned = Scan::new(snapshot, &TIMERS, KeyRange::new(at(0), at(end_us)))
         .limit(rows(max))
@@ -453,7 +499,7 @@ async fn timed(
     for row in scanned {
         let (_, _, due_us, id, number) = row.key;
         if number != PURGE_TIMER {
-            timers.push((id, due_us));
+            timers.push(InstanceTimer { id, due_us });
         }
     }
     Ok(timers)

@@ -10,154 +10,184 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_proto::workflows::{
-    HistoryEvent, TimerCreatedEvent, history_event::EventType, timer_created_event::Origin,
+    HistoryEvent, TaskFailureDetails, TimerCreatedEvent, history_event::EventType,
+    timer_created_event::Origin,
 };
 use prost::Message;
 use std::collections::HashMap;
 
+/// The first event of an activity, a timer or a child workflow.
+struct StepStart {
+    at_us: u64,
+    name: String,
+}
+
 /// One entry for each event, in their order.
 pub(super) fn timeline(events: &[Bytes]) -> Vec<WorkflowEvent> {
     let events = events.iter().filter_map(|event| HistoryEvent::decode(event.clone()).ok());
-    let mut scheduled: HashMap<i32, (u64, String)> = HashMap::new();
-    let mut out = Vec::new();
+    let mut starts: HashMap<i32, StepStart> = HashMap::new();
+    let mut entries = Vec::new();
     for event in events {
         let at_us = time_of(&event);
-        let Some((kind, number, name, data, error)) = summary(&event) else { continue };
-        let begun = number.and_then(|number| scheduled.get(&number).cloned());
-        let name =
-            if name.is_empty() { begun.as_ref().map(|one| one.1.clone()) } else { Some(name) };
-        let took_ms = begun.map(|(since, _)| at_us.saturating_sub(since) / 1_000);
-        if let (Some(number), None) = (number, took_ms) {
-            scheduled.insert(number, (at_us, name.clone().unwrap_or_default()));
+        let Some(Summary { kind, number, name, data, error }) = summary(&event) else { continue };
+
+        // The outcome of a step has only its number. Its name and its duration come from its start.
+        let start = number.and_then(|number| starts.get(&number));
+        let name = if name.is_empty() { start.map(|start| start.name.clone()) } else { Some(name) };
+        let took_ms = start.map(|start| at_us.saturating_sub(start.at_us) / 1_000);
+
+        let mut app_id = None;
+        if let Some(number) = number
+            && start.is_none()
+        {
+            starts.insert(number, StepStart { at_us, name: name.clone().unwrap_or_default() });
+            app_id = target_of(&event).cloned();
         }
 
-        let begins_step = number.is_some() && took_ms.is_none();
-        let app_id = if begins_step { target_of(&event).cloned() } else { None };
         let at = shown_time(at_us);
         let event = kind.to_owned();
-        out.push(WorkflowEvent { at, event, number, name, app_id, took_ms, data, error });
+        entries.push(WorkflowEvent { at, event, number, name, app_id, took_ms, data, error });
     }
-    out
+    entries
 }
 
-/// An event's kind, number, name, data and error.
-type EventSummary = (&'static str, Option<i32>, String, Option<String>, Option<String>);
+/// The parts of a [`WorkflowEvent`] that an event has by itself.
+struct Summary {
+    kind: &'static str,
+    number: Option<i32>,
+    /// Empty if the event has none.
+    name: String,
+    data: Option<String>,
+    error: Option<String>,
+}
 
-fn summary(event: &HistoryEvent) -> Option<EventSummary> {
-    let none = String::new;
-    let number = Some(event.event_id);
-    let failed = |details: &Option<outrigger_proto::workflows::TaskFailureDetails>| {
-        let details = details.as_ref()?;
-        Some(format!("{}: {}", details.error_type, details.error_message))
-    };
+impl Summary {
+    fn new(kind: &'static str) -> Self {
+        Self { kind, number: None, name: String::new(), data: None, error: None }
+    }
+
+    fn of_step(kind: &'static str, number: i32) -> Self {
+        Self { number: Some(number), ..Self::new(kind) }
+    }
+
+    fn name(self, name: String) -> Self {
+        Self { name, ..self }
+    }
+
+    fn data(self, data: Option<String>) -> Self {
+        Self { data, ..self }
+    }
+
+    fn error(self, error: Option<String>) -> Self {
+        Self { error, ..self }
+    }
+
+    fn failure(self, details: Option<&TaskFailureDetails>) -> Self {
+        self.error(details.map(|why| format!("{}: {}", why.error_type, why.error_message)))
+    }
+}
+
+fn summary(event: &HistoryEvent) -> Option<Summary> {
+    let number = event.event_id;
     Some(match event.event_type.as_ref()? {
         // These only mark the start or end of a turn.
         EventType::WorkflowStarted(_) | EventType::WorkflowCompleted(_) => return None,
         EventType::ExecutionStarted(started) => {
-            ("started", None, started.name.clone(), started.input.clone(), None)
+            Summary::new("started").name(started.name.clone()).data(started.input.clone())
         }
         EventType::ExecutionCompleted(ended) => {
             let status = ended.workflow_status().as_str_name();
             let status = status.trim_start_matches("ORCHESTRATION_STATUS_").to_lowercase();
-            ("ended", None, status, ended.result.clone(), failed(&ended.failure_details))
+            let failure = ended.failure_details.as_ref();
+            Summary::new("ended").name(status).data(ended.result.clone()).failure(failure)
         }
         EventType::ExecutionTerminated(terminated) => {
-            ("terminated", None, none(), terminated.input.clone(), None)
+            Summary::new("terminated").data(terminated.input.clone())
         }
         EventType::ExecutionSuspended(suspended) => {
-            ("suspended", None, none(), suspended.input.clone(), None)
+            Summary::new("suspended").data(suspended.input.clone())
         }
-        EventType::ExecutionResumed(resumed) => {
-            ("resumed", None, none(), resumed.input.clone(), None)
-        }
+        EventType::ExecutionResumed(resumed) => Summary::new("resumed").data(resumed.input.clone()),
         EventType::ExecutionStalled(stalled) => match Note::of(event) {
             Some(note) => of_note(note)?,
-            None => ("stalled", None, none(), None, stalled.description.clone()),
+            None => Summary::new("stalled").error(stalled.description.clone()),
         },
-        EventType::TaskScheduled(task) => {
-            ("activity wanted", number, task.name.clone(), task.input.clone(), None)
+        EventType::TaskScheduled(task) => Summary::of_step("activity wanted", number)
+            .name(task.name.clone())
+            .data(task.input.clone()),
+        EventType::TaskCompleted(done) => {
+            Summary::of_step("activity done", done.task_scheduled_id).data(done.result.clone())
         }
-        EventType::TaskCompleted(completed) => (
-            "activity done",
-            Some(completed.task_scheduled_id),
-            none(),
-            completed.result.clone(),
-            None,
-        ),
-        EventType::TaskFailed(failure) => {
-            let error = failed(&failure.failure_details);
-            ("activity failed", Some(failure.task_scheduled_id), none(), None, error)
+        EventType::TaskFailed(failed) => {
+            Summary::of_step("activity failed", failed.task_scheduled_id)
+                .failure(failed.failure_details.as_ref())
         }
-        EventType::TimerCreated(created) => timer(created, number),
-        EventType::TimerFired(fired) => ("timer fired", Some(fired.timer_id), none(), None, None),
+        EventType::TimerCreated(created) => of_timer(created, number),
+        EventType::TimerFired(fired) => Summary::of_step("timer fired", fired.timer_id),
         EventType::ChildWorkflowInstanceCreated(child) => {
-            ("workflow wanted", number, child.name.clone(), Some(child.instance_id.clone()), None)
+            Summary::of_step("workflow wanted", number)
+                .name(child.name.clone())
+                .data(Some(child.instance_id.clone()))
         }
-        EventType::ChildWorkflowInstanceCompleted(completed) => (
-            "workflow done",
-            Some(completed.task_scheduled_id),
-            none(),
-            completed.result.clone(),
-            None,
-        ),
-        EventType::ChildWorkflowInstanceFailed(failure) => {
-            let error = failed(&failure.failure_details);
-            ("workflow failed", Some(failure.task_scheduled_id), none(), None, error)
+        EventType::ChildWorkflowInstanceCompleted(done) => {
+            Summary::of_step("workflow done", done.task_scheduled_id).data(done.result.clone())
+        }
+        EventType::ChildWorkflowInstanceFailed(failed) => {
+            Summary::of_step("workflow failed", failed.task_scheduled_id)
+                .failure(failed.failure_details.as_ref())
         }
         EventType::DetachedWorkflowInstanceCreated(detached) => {
-            ("workflow started", None, none(), Some(detached.instance_id.clone()), None)
+            Summary::new("workflow started").data(Some(detached.instance_id.clone()))
         }
         EventType::EventSent(sent) => match Reply::of(event) {
             Some(Reply { error: Some(error), .. }) => {
-                ("update refused", None, none(), None, Some(error.message))
+                Summary::new("update refused").error(Some(error.message))
             }
-            Some(reply) => ("update done", None, none(), reply.value, None),
-            None => ("event sent", None, sent.name.clone(), sent.input.clone(), None),
+            Some(reply) => Summary::new("update done").data(reply.value),
+            None => Summary::new("event sent").name(sent.name.clone()).data(sent.input.clone()),
         },
         EventType::EventRaised(raised) => match Update::of(raised) {
-            Some(update) => ("update", None, update.name, update.input, None),
-            None if raised.name == CANCEL => ("cancel requested", None, none(), None, None),
-            None => ("event", None, raised.name.clone(), raised.input.clone(), None),
+            Some(update) => Summary::new("update").name(update.name).data(update.input),
+            None if raised.name == CANCEL => Summary::new("cancel requested"),
+            None => Summary::new("event").name(raised.name.clone()).data(raised.input.clone()),
         },
         EventType::ContinueAsNew(continued) => {
-            ("began anew", None, none(), continued.input.clone(), None)
+            Summary::new("began anew").data(continued.input.clone())
         }
     })
 }
 
-fn of_note(note: Note) -> Option<EventSummary> {
+fn of_note(note: Note) -> Option<Summary> {
     Some(match note {
         Note::Outcome { number, is_child, error } => {
-            let kind = match (is_child, error.is_some()) {
-                (false, false) => "activity done",
-                (false, true) => "activity failed",
-                (true, false) => "workflow done",
-                (true, true) => "workflow failed",
+            let kind = match &error {
+                None if is_child => "workflow done",
+                None => "activity done",
+                Some(_) if is_child => "workflow failed",
+                Some(_) => "activity failed",
             };
-            (kind, Some(number), String::new(), None, error)
+            Summary::of_step(kind, number).error(error)
         }
-        Note::Discarded { step } => ("discarded", None, String::new(), Some(step), None),
-        Note::Retried { by, what, error } => ("retried", None, by, Some(what), error),
+        Note::Discarded { step } => Summary::new("discarded").data(Some(step)),
+        Note::Retried { by, what, error } => {
+            Summary::new("retried").name(by).data(Some(what)).error(error)
+        }
         Note::Withdrawn { .. } => return None,
     })
 }
 
 /// A timer that the code set, or the timeout of its wait for an event.
-fn timer(set: &TimerCreatedEvent, number: Option<i32>) -> EventSummary {
+fn of_timer(set: &TimerCreatedEvent, number: i32) -> Summary {
     let due_us = set.fire_at.as_ref().map(micros);
 
     match &set.origin {
         Some(Origin::ExternalEvent(awaited)) => {
             let until = due_us.filter(|due_us| *due_us < NO_TIMEOUT_US).map(shown_time);
-            ("event awaited", number, awaited.name.clone(), until, None)
+            Summary::of_step("event awaited", number).name(awaited.name.clone()).data(until)
         }
-        _ => (
-            "timer set",
-            number,
-            set.name.clone().unwrap_or_default(),
-            due_us.map(shown_time),
-            None,
-        ),
+        _ => Summary::of_step("timer set", number)
+            .name(set.name.clone().unwrap_or_default())
+            .data(due_us.map(shown_time)),
     }
 }
 

@@ -63,6 +63,8 @@ impl Workflows {
         let status = status.and_then(listed);
         let limit = Limit { rows: max.clamp(1, PAGE.rows), ..PAGE };
         let after = after.filter(|after| !after.is_empty());
+
+        // Every other listing reads an index, which instances of 0.2 may be missing from.
         if order != Order::Id || status.is_some() {
             index_all(self.hub()).await?;
         }
@@ -72,20 +74,23 @@ impl Workflows {
             (Order::Id, None) => return Ok(by_id(&*snapshot, engine, after, limit).await?),
             (Order::Id, Some(status)) => {
                 let all = BY_STATUS.range(&(engine.clone(), status));
-                let range = after.map(|id| all.after(&Keys::new(engine, id).index_key(status)));
-                let mut scan = Scan::new(&*snapshot, &BY_STATUS, range.unwrap_or(all)).limit(limit);
-                let ids = scan.rows().await?.into_iter().map(|row| row.key.2).collect();
-                IdPage { ids, has_more: scan.has_more() }
+                let range = match after {
+                    Some(id) => all.after(&Keys::new(engine, id).index_key(status)),
+                    None => all,
+                };
+                let mut scan = Scan::new(&*snapshot, &BY_STATUS, range).limit(limit);
+                let keys = scan.rows().await?.into_iter().map(|row| row.key);
+                IdPage { ids: keys.map(|(.., id)| id).collect(), has_more: scan.has_more() }
             }
             (_, None) => {
-                by_time(&*snapshot, engine, (order, after.map(parse_position).transpose()?), limit)
-                    .await?
+                by_time(&*snapshot, engine, PageStart::parse(order, after)?, limit).await?
             }
             (_, Some(status)) => {
-                let from = (order, after.map(parse_position).transpose()?);
-                by_status_and_time(&*snapshot, engine, status, from, limit.rows).await?
+                let start = PageStart::parse(order, after)?;
+                by_status_and_time(&*snapshot, engine, status, start, limit.rows).await?
             }
         };
+
         let (page, is_cut) = records(&*snapshot, engine, &ids).await?;
         Ok((page, has_more || is_cut))
     }
@@ -97,9 +102,10 @@ impl Workflows {
         max: usize,
         status: Option<OrchestrationStatus>,
     ) -> Result<Page, WorkflowError> {
+        let (order, _) = from;
         let mut page = self.list(from, max, status).await?;
         for engine in self.engines_in_use().into_iter().skip(1) {
-            page = merged([page, engine.list(from, max, status).await?], from.0, max);
+            page = merged([page, engine.list(from, max, status).await?], order, max);
         }
         Ok(page)
     }
@@ -111,13 +117,26 @@ struct IdPage {
     has_more: bool,
 }
 
-/// An order by time, and the time and id after which a page begins.
-type PageStart = (Order, Option<(u64, String)>);
+/// Where a page begins in an order by time.
+struct PageStart {
+    order: Order,
+    /// The time of creation and the id of the last instance before it. They compare in the order of [`Order::Oldest`].
+    after: Option<(u64, String)>,
+}
+
+impl PageStart {
+    fn parse(order: Order, after: Option<&str>) -> Result<Self, WorkflowError> {
+        Ok(Self { order, after: after.map(parse_position).transpose()? })
+    }
+}
 
 pub(crate) fn parse_position(position: &str) -> Result<(u64, String), WorkflowError> {
-    let parts =
-        position.split_once(':').and_then(|(us, id)| Some((us.parse().ok()?, id.to_owned())));
-    parts.ok_or_else(|| WorkflowError::Position(position.to_owned()))
+    if let Some((created_us, id)) = position.split_once(':')
+        && let Ok(created_us) = created_us.parse()
+    {
+        return Ok((created_us, id.to_owned()));
+    }
+    Err(WorkflowError::Position(position.to_owned()))
 }
 
 pub(crate) async fn by_id(
@@ -127,16 +146,23 @@ pub(crate) async fn by_id(
     limit: Limit,
 ) -> Result<Page, StoreFault> {
     let all = INSTANCES.range(&(engine.clone(),));
-    let range = after.map(|id| all.after(&Keys::new(engine, id).record)).unwrap_or(all);
+    let range = match after {
+        Some(id) => all.after(&Keys::new(engine, id).record),
+        None => all,
+    };
+
     let mut scan = Scan::new(snapshot, &INSTANCES, range).limit(limit);
-    let page = scan.rows().await?.into_iter().map(|row| (row.key.1, row.value));
+    let page = scan.rows().await?.into_iter().map(|row| {
+        let (_, id) = row.key;
+        (id, row.value)
+    });
     Ok((page.collect(), scan.has_more()))
 }
 
 async fn by_time(
     snapshot: &dyn Snapshot,
     engine: &EngineName,
-    (order, after): PageStart,
+    PageStart { order, after }: PageStart,
     limit: Limit,
 ) -> Result<IdPage, StoreFault> {
     let all = BY_TIME.range(&(engine.clone(),));
@@ -145,10 +171,11 @@ async fn by_time(
         Some(last) => all.after(&last),
         None => all,
     };
+
     let scan = Scan::new(snapshot, &BY_TIME, range).limit(limit);
     let mut scan = if order == Order::Newest { scan.backward() } else { scan };
-    let ids = scan.rows().await?.into_iter().map(|row| row.key.2).collect();
-    Ok(IdPage { ids, has_more: scan.has_more() })
+    let keys = scan.rows().await?.into_iter().map(|row| row.key);
+    Ok(IdPage { ids: keys.map(|(.., id)| id).collect(), has_more: scan.has_more() })
 }
 
 /// Reads all index rows of the status, but no records, and keeps the first `max` in the order.
@@ -156,7 +183,7 @@ async fn by_status_and_time(
     snapshot: &dyn Snapshot,
     engine: &EngineName,
     status: u32,
-    (order, after): PageStart,
+    PageStart { order, after }: PageStart,
     max: usize,
 ) -> Result<IdPage, StoreFault> {
     let mut first = BTreeSet::new();
@@ -164,15 +191,21 @@ async fn by_status_and_time(
     let is_newest = order == Order::Newest;
     let mut scan = Scan::new(snapshot, &BY_STATUS, BY_STATUS.range(&(engine.clone(), status)));
     while let Some(row) = scan.next().await? {
-        let position = (row.value.created_us, row.key.2);
-        if after
-            .as_ref()
-            .is_none_or(|after| if is_newest { position < *after } else { position > *after })
-        {
+        let (.., id) = row.key;
+        let position = (row.value.created_us, id);
+        let is_past_start = match &after {
+            None => true,
+            Some(after) if is_newest => position < *after,
+            Some(after) => position > *after,
+        };
+        if is_past_start {
             first.insert(position);
         }
+
+        // The set is the oldest first, so which end comes last depends on the order.
         if first.len() > max {
-            has_more = if is_newest { first.pop_first() } else { first.pop_last() }.is_some();
+            let last = if is_newest { first.pop_first() } else { first.pop_last() };
+            has_more = last.is_some();
         }
     }
 
@@ -193,6 +226,7 @@ pub(crate) async fn records(
         if bytes >= PAGE.bytes {
             return Ok((instances, true));
         }
+
         let keys: Vec<_> = batch.iter().map(|id| Keys::new(engine, id).record).collect();
         for (id, found) in batch.iter().zip(snapshot.get_many(&keys).await?) {
             // 0.2 may have purged the instance and left its index entry.
@@ -228,9 +262,9 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
                 for keys in batch.iter().map(|(id, _)| Keys::new(&hub.engine, id)) {
                     let found = tx.get(&INSTANCES, &keys.pair()).await?;
                     let indexed = found.map(|(instance, _)| instance.indexed());
-                    keys.listing_writes(None, indexed.as_ref())
-                        .into_iter()
-                        .for_each(|write| tx.write(write));
+                    for write in keys.listing_writes(None, indexed.as_ref()) {
+                        tx.write(write);
+                    }
                 }
                 Ok(())
             };
@@ -246,29 +280,40 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
     }
 }
 
+/// An instance in one of the two pages that are merged.
+struct Entry {
+    /// The index of its page.
+    side: usize,
+    id: String,
+    instance: Instance,
+}
+
+/// One page out of those that two engines have for the same position.
 fn merged(pages: [Page; 2], order: Order, max: usize) -> Page {
-    let mut left = pages.each_ref().map(|(page, has_more)| has_more.then_some(page.len()));
+    // For each page that is not the last of its engine: how many of its instances are not taken yet.
+    let mut untaken = pages.each_ref().map(|(page, has_more)| has_more.then_some(page.len()));
+    let has_more_pages = untaken.iter().any(Option::is_some);
+
     let mut all = Vec::new();
     for (side, (page, _)) in pages.into_iter().enumerate() {
-        all.extend(page.into_iter().map(|instance| (side, instance)));
+        all.extend(page.into_iter().map(|(id, instance)| Entry { side, id, instance }));
     }
-    let time = |instance: &Instance| if order == Order::Id { 0 } else { instance.created_us };
-    all.sort_by(|(_, a), (_, b)| (time(&a.1), &a.0).cmp(&(time(&b.1), &b.0)));
+    let time = |entry: &Entry| if order == Order::Id { 0 } else { entry.instance.created_us };
+    all.sort_by(|a, b| (time(a), &a.id).cmp(&(time(b), &b.id)));
     if order == Order::Newest {
         all.reverse();
     }
 
     let total = all.len();
-    let has_more = left != [None, None];
     let mut page = Vec::new();
-    for (side, instance) in all.into_iter().take(max.max(1)) {
-        page.push(instance);
+    for Entry { side, id, instance } in all.into_iter().take(max.max(1)) {
+        page.push((id, instance));
         // What follows the last instance of a page that is not the last one is unknown.
-        left[side] = left[side].map(|count| count - 1);
-        if left[side] == Some(0) {
+        untaken[side] = untaken[side].map(|count| count - 1);
+        if untaken[side] == Some(0) {
             break;
         }
     }
-    let has_more = has_more || page.len() < total;
+    let has_more = has_more_pages || page.len() < total;
     (page, has_more)
 }

@@ -42,7 +42,8 @@ impl Workflows {
         let on_end = move || workers_changed(&workflows);
         let stream = self.hub().workers.connect(
             self.hub().world(),
-            (capabilities, concurrency),
+            capabilities,
+            concurrency,
             connection,
             on_end,
         );

@@ -20,13 +20,21 @@ use outrigger_proto::workflows::{
 use outrigger_work::planted::Bug;
 use prost::Message as _;
 
+/// In place of the id of a run: the message is for whichever run its instance has.
+const ANY_RUN: &str = "";
+
 impl Turn {
     pub(super) fn apply(&mut self, context: &TurnContext<'_>, action: pb::WorkflowAction) {
         let pb::WorkflowAction { id, router, workflow_action_type: Some(action_type) } = action
         else {
             return;
         };
-        let other_engine = router.and_then(|router| names::target(context.engine, &router).ok()?);
+
+        // A router that leads nowhere has failed the instance before any action is applied.
+        let other_engine = match router {
+            Some(router) => names::target(context.engine, &router).unwrap_or(None),
+            None => None,
+        };
         let engine = other_engine.clone().unwrap_or_else(|| context.engine.clone());
         let router = TaskRouter {
             source_app_id: context.engine.to_text(),
@@ -40,7 +48,7 @@ impl Turn {
 
         match action_type {
             WorkflowActionType::ScheduleTask(task) => {
-                let scheduled = recorded(scheduled(&self.record, id, task), router);
+                let scheduled = recorded(task_scheduled(&self.record, id, task), router);
                 self.record.activities.push(id);
                 if let Some(engine) = other_engine {
                     self.record.remote_activities.push(id);
@@ -53,7 +61,9 @@ impl Turn {
             }
             WorkflowActionType::CreateTimer(timer) => {
                 let due_us = due(timer.fire_at.as_ref());
-                self.events.push(recorded(created(&self.record, timer), router));
+                self.events.push(recorded(timer_created(&self.record, timer), router));
+
+                // A timer that is never due is only in the history.
                 let pending =
                     due_us.map(|due_us| PendingTimer { number: id.cast_unsigned(), due_us });
                 self.record.timers.extend(pending);
@@ -67,7 +77,7 @@ impl Turn {
                 let created = pb::DetachedWorkflowInstanceCreatedEvent { instance_id };
                 self.events
                     .push(recorded(EventType::DetachedWorkflowInstanceCreated(created), router));
-                self.outgoing.push(detached(context, &self.record, engine, new));
+                self.outgoing.push(detached_start(context, &self.record, engine, new));
             }
             WorkflowActionType::SendEvent(sent) => {
                 self.send_event(context, engine, id, router, sent)
@@ -77,7 +87,7 @@ impl Turn {
                 let terminated = pb::ExecutionTerminatedEvent { input: reason, recurse };
                 let terminated =
                     unnumbered_event(context.now_us, EventType::ExecutionTerminated(terminated));
-                self.send(engine, instance_id, terminated, "");
+                self.send(engine, instance_id, terminated, ANY_RUN);
             }
             WorkflowActionType::CompleteWorkflow(done)
                 if done.workflow_status() == OrchestrationStatus::ContinuedAsNew =>
@@ -104,19 +114,18 @@ impl Turn {
         let pb::SendEventAction { instance, name, data: input } = sent;
         let is_reply = instance.is_none() && name == REPLY;
         let instance_id = instance.unwrap_or_default().instance_id;
+
         let raised = pb::EventRaisedEvent { name: name.clone(), input: input.clone() };
         let sent = pb::EventSentEvent { instance_id: instance_id.clone(), name, input };
         let sent = event(id, context.now_us, EventType::EventSent(sent));
         self.events.push(HistoryEvent { router: Some(router), ..sent });
+
+        // A reply is only recorded: no instance waits for it.
         if is_reply {
             return;
         }
-        self.send(
-            engine,
-            instance_id,
-            unnumbered_event(context.now_us, EventType::EventRaised(raised)),
-            "",
-        );
+        let raised = unnumbered_event(context.now_us, EventType::EventRaised(raised));
+        self.send(engine, instance_id, raised, ANY_RUN);
     }
 
     fn send(&mut self, engine: EngineName, instance: String, event: HistoryEvent, run: &str) {
@@ -134,6 +143,7 @@ impl Turn {
     ) {
         let scope = child.history_propagation_scope;
         let instance = match child.instance_id {
+            // Deterministic, so that a repeated turn names the same child.
             given if given.is_empty() => format!("{}:{id:04x}", context.instance),
             given => given,
         };
@@ -200,9 +210,14 @@ impl Turn {
         self.outgoing.push(Outgoing { engine, instance, message });
     }
 
+    /// Whether the instance has ended, or an earlier action of this turn has continued it as a new run.
+    fn has_run_ended(&self) -> bool {
+        self.record.has_ended() || !self.next_run.is_empty()
+    }
+
     /// Continues the workflow as a new run with an empty history.
     fn continue_as_new(&mut self, context: &TurnContext<'_>, done: pb::CompleteWorkflowAction) {
-        if self.record.has_ended() || !self.next_run.is_empty() {
+        if self.has_run_ended() {
             return;
         }
         self.leave_activities();
@@ -235,6 +250,8 @@ impl Turn {
             &self.events,
         );
         record.failing = failing_runs::after_run(record.failing.take(), context.past, &self.events);
+
+        // The new run numbers its steps from the start, so those of the old one must not stay in the record.
         record.run = run_of(&start_event);
         record.is_new = true;
         record.activities.clear();
@@ -244,14 +261,19 @@ impl Turn {
         record.patches.clear();
         record.code_version = None;
         record.replacement = None;
-        self.cleared.append(&mut record.timers);
-        self.timers.clear();
+        self.clear_timers();
 
         let router = from_app(context.engine);
         let start_event =
             unnumbered_event(context.now_us, EventType::ExecutionStarted(start_event));
         self.next_run = vec![HistoryEvent { router, ..start_event }];
         self.next_run.extend(done.carryover_events);
+    }
+
+    /// Deletes the timers of a run that ends, and stores none that this turn has set.
+    fn clear_timers(&mut self) {
+        self.cleared.append(&mut self.record.timers);
+        self.timers.clear();
     }
 
     /// Lets the activities that the run has not waited for outlive it, unless it has withdrawn them.
@@ -272,7 +294,7 @@ impl Turn {
         output: Option<String>,
         failure: Option<TaskFailureDetails>,
     ) {
-        if self.record.has_ended() || !self.next_run.is_empty() {
+        if self.has_run_ended() {
             return;
         }
 
@@ -284,30 +306,7 @@ impl Turn {
         let completed = event(id, context.now_us, EventType::ExecutionCompleted(completed));
         self.events.push(HistoryEvent { router: from_app(context.engine), ..completed });
         if let Some(parent) = self.record.parent.clone() {
-            let id = parent.task_scheduled_id;
-            let event_type = if status == OrchestrationStatus::Completed {
-                EventType::ChildWorkflowInstanceCompleted(pb::ChildWorkflowInstanceCompletedEvent {
-                    task_scheduled_id: id,
-                    result: output.clone(),
-                })
-            } else {
-                let why = format!("the workflow {:?} was terminated", context.instance);
-                let terminated = crate::events::failure("WorkflowTerminated", why);
-                let failure_details = failure.clone().or(Some(terminated));
-                EventType::ChildWorkflowInstanceFailed(pb::ChildWorkflowInstanceFailedEvent {
-                    task_scheduled_id: id,
-                    failure_details,
-                })
-            };
-
-            let waiting = parent.workflow_instance.unwrap_or_default();
-            let engine =
-                parent.app_id.map_or_else(|| context.engine.clone(), EngineName::from_text);
-            let run = waiting.execution_id.unwrap_or_default();
-            let router = from_app(context.engine)
-                .map(|router| TaskRouter { target_app_id: Some(engine.to_text()), ..router });
-            let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
-            self.send(engine, waiting.instance_id, ended, &run);
+            self.notify_parent(context, parent, status, output.as_deref(), failure.as_ref());
         }
 
         // An operator who completes a restored instance has seen that its work is done.
@@ -326,8 +325,42 @@ impl Turn {
             record.activities.clear();
             record.remote_activities.clear();
         }
-        self.cleared.append(&mut record.timers);
-        self.timers.clear();
+        self.clear_timers();
+    }
+
+    /// Sends the outcome to the run of `parent` that has started this instance. Any end but completion is a failure there.
+    fn notify_parent(
+        &mut self,
+        context: &TurnContext<'_>,
+        parent: pb::ParentInstanceInfo,
+        status: OrchestrationStatus,
+        output: Option<&str>,
+        details: Option<&TaskFailureDetails>,
+    ) {
+        let task_scheduled_id = parent.task_scheduled_id;
+        let event_type = if status == OrchestrationStatus::Completed {
+            EventType::ChildWorkflowInstanceCompleted(pb::ChildWorkflowInstanceCompletedEvent {
+                task_scheduled_id,
+                result: output.map(str::to_owned),
+            })
+        } else {
+            let details = details.cloned().unwrap_or_else(|| {
+                let why = format!("the workflow {:?} was terminated", context.instance);
+                failure("WorkflowTerminated", why)
+            });
+            EventType::ChildWorkflowInstanceFailed(pb::ChildWorkflowInstanceFailedEvent {
+                task_scheduled_id,
+                failure_details: Some(details),
+            })
+        };
+
+        let waiting = parent.workflow_instance.unwrap_or_default();
+        let engine = parent.app_id.map_or_else(|| context.engine.clone(), EngineName::from_text);
+        let run = waiting.execution_id.unwrap_or_default();
+        let router = from_app(context.engine)
+            .map(|router| TaskRouter { target_app_id: Some(engine.to_text()), ..router });
+        let ended = HistoryEvent { router, ..unnumbered_event(context.now_us, event_type) };
+        self.send(engine, waiting.instance_id, ended, &run);
     }
 
     /// Ends the instance with a failure that the runtime reports.
@@ -339,6 +372,7 @@ impl Turn {
 
 /// The trace context of a new child span of `trace`.
 pub(crate) fn child_span(context: &TurnContext<'_>, trace: &pb::TraceContext) -> pb::TraceContext {
+    // A `traceparent` is `version-trace-span-flags`, and the id of a span has 16 digits.
     let mut parts: Vec<&str> = trace.trace_parent.split('-').collect();
     let id = (context.new_id)().replace('-', "");
     let [_, _, span, _] = parts[..] else { return trace.clone() };
@@ -359,7 +393,7 @@ pub(crate) fn start_event(context: &TurnContext<'_>, instance: &str) -> pb::Exec
     }
 }
 
-fn scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventType {
+fn task_scheduled(record: &Instance, id: i32, task: pb::ScheduleTaskAction) -> EventType {
     let task_execution_id = match task.task_execution_id {
         // Deterministic, so that it is the same when the turn is repeated.
         given if given.is_empty() => match record.retries() {
@@ -394,12 +428,14 @@ pub(crate) fn remote(
     let history =
         propagated_history(context.engine, context.instance, record, scope, context.past, events);
     let ancestry = history.map(|history| history.encode_to_vec().into()).unwrap_or_default();
+
     let caller = Caller {
         engine: context.engine.to_text(),
         instance: context.instance.to_owned(),
         run: record.run.clone(),
     };
     let instance = caller.request_id(scheduled.event_id);
+
     let event = scheduled.encode_to_vec().into();
     let heritage = record.heritage(context.engine);
     let message =
@@ -407,7 +443,8 @@ pub(crate) fn remote(
     Outgoing { engine, instance, message }
 }
 
-fn detached(
+/// The message that starts a workflow which has no parent, and whose end nobody is told of.
+fn detached_start(
     context: &TurnContext<'_>,
     record: &Instance,
     engine: EngineName,
@@ -424,8 +461,9 @@ fn detached(
         ..start_event(context, &new.instance_id)
     };
 
-    if let (Some(given), Some(instance)) =
-        (new.execution_id.filter(|id| !id.is_empty()), &mut start_event.workflow_instance)
+    if let Some(given) = new.execution_id
+        && !given.is_empty()
+        && let Some(instance) = &mut start_event.workflow_instance
     {
         instance.execution_id = Some(given);
     }
@@ -438,7 +476,7 @@ fn detached(
     Outgoing { engine, instance: new.instance_id, message }
 }
 
-fn created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
+fn timer_created(record: &Instance, timer: pb::CreateTimerAction) -> EventType {
     use pb::{create_timer_action::Origin as InAction, timer_created_event::Origin as InEvent};
     let origin = timer.origin.map(|origin| match origin {
         InAction::CreateTimer(origin) => InEvent::CreateTimer(origin),
@@ -467,7 +505,11 @@ pub(crate) fn propagated_history(
     events: &[HistoryEvent],
 ) -> Option<pb::PropagatedHistory> {
     use pb::HistoryPropagationScope as Scope;
-    let scope = Scope::try_from(scope?).ok().filter(|scope| *scope != Scope::None)?;
+    let scope = match Scope::try_from(scope?) {
+        Ok(Scope::None) | Err(_) => return None,
+        Ok(scope) => scope,
+    };
+
     let mut chunks = match (scope, &record.ancestry) {
         (Scope::Lineage, Some(ancestry)) => ancestry.chunks.clone(),
         _ => Vec::new(),

@@ -48,14 +48,18 @@ pub(crate) struct Workers {
 
 #[derive(Default)]
 struct State {
-    next: u64,
+    /// Numbers both the workers and the tokens of items.
+    next_number: u64,
     workers: Vec<Worker>,
+    /// By token.
     in_flight: BTreeMap<u64, InFlight>,
     /// The token of each item in flight, for workers that do not return it.
     tokens: HashMap<Subject, u64, RandomState>,
-    /// By kind: the limit for all workers together, the reservations, and those of them that have not been sent.
+    /// By [`Kind`]: the limit for all workers together.
     limits: [Option<usize>; 2],
+    /// By kind: what counts against that limit, which is the reservations and the overdue activities.
     reserved: [usize; 2],
+    /// By kind: the reservations that no worker counts yet, because their items have not been sent.
     unsent: [usize; 2],
 }
 
@@ -73,12 +77,14 @@ struct InFlight {
     worker: u64,
     subject: Subject,
     origin: StepOrigin,
+    /// The size of its message; 0 for a worker of durable functions.
     bytes: usize,
     /// Whether it counts against the limit of the process without a reservation.
     is_overdue: bool,
     /// Notified by each heartbeat of a step that must have some.
     heartbeat: Option<Arc<Notify>>,
     response: oneshot::Sender<Response>,
+    /// Taken when its worker disconnects.
     on_disconnect: Option<oneshot::Sender<Disconnect>>,
 }
 
@@ -205,7 +211,7 @@ impl State {
     }
 
     /// The workers that may know this work. If none does, all may report that.
-    fn able(&self, class: &Class) -> impl Iterator<Item = &Worker> {
+    fn candidates(&self, class: &Class) -> impl Iterator<Item = &Worker> {
         let knows =
             |worker: &Worker| class.kind == Kind::Turn || !worker.lacks.contains(&class.name);
         let is_known = self.workers.iter().any(knows);
@@ -215,20 +221,25 @@ impl State {
     /// The preferred recipient if it has room, otherwise the least loaded one that has.
     fn choose(&self, class: &Class, recipient: Recipient<'_>) -> Option<u64> {
         let is_open = |worker: &&Worker| worker.room(class.kind) > 0 && recipient.admits(worker);
+        // `false` sorts first, so the preferred worker wins whatever its load.
         let rank =
             |worker: &&Worker| (!recipient.prefers(worker), worker.in_flight[class.kind as usize]);
-        self.able(class).filter(is_open).min_by_key(rank).map(|worker| worker.number)
+        self.candidates(class).filter(is_open).min_by_key(rank).map(|worker| worker.number)
     }
 
     fn in_flight_for(&self, subject: &Subject) -> Option<&InFlight> {
         self.in_flight.get(self.tokens.get(subject)?)
     }
 
+    /// Takes an item out of flight, and frees its room at its worker.
     fn forget(&mut self, token: u64) -> Option<InFlight> {
         let item = self.in_flight.remove(&token)?;
+
+        // A later item about the same subject may have taken the entry.
         if self.tokens.get(&item.subject) == Some(&token) {
             self.tokens.remove(&item.subject);
         }
+
         let kind = if item.subject.activity.is_some() { Kind::Activity } else { Kind::Turn };
         self.reserved[kind as usize] -= usize::from(item.is_overdue);
         if let Some(worker) = self.worker(item.worker) {
@@ -241,7 +252,7 @@ impl State {
 impl Workers {
     pub(crate) fn new(world: &dyn World) -> Self {
         // Tokens differ from those before a restart, whose responses may still arrive.
-        let state = Mutex::new(State { next: world.random() >> 1, ..State::default() });
+        let state = Mutex::new(State { next_number: world.random() >> 1, ..State::default() });
         Self { state, changed: Notify::new() }
     }
 
@@ -274,7 +285,8 @@ impl Workers {
         let kind = Kind::Activity as usize;
         let overdue = state.in_flight.values().filter(|item| item.is_overdue).count();
         let room: usize = state.workers.iter().map(|worker| worker.concurrency[kind]).sum();
-        (overdue > 0 && overdue >= room.min(state.limits[kind].unwrap_or(room))).then_some(overdue)
+        let capacity = state.limits[kind].map_or(room, |limit| limit.min(room));
+        (overdue > 0 && overdue >= capacity).then_some(overdue)
     }
 
     pub(crate) fn set_limits(&self, limits: [Option<usize>; 2]) {
@@ -303,11 +315,14 @@ impl Workers {
     pub(crate) fn try_reserve(self: &Arc<Self>, class: &Class) -> Option<Reservation> {
         let mut state = self.state.lock();
         let kind = class.kind;
-        let room: usize = state.able(class).map(|worker| worker.room(kind)).sum();
+        let room: usize = state.candidates(class).map(|worker| worker.room(kind)).sum();
         let limit = state.limits[kind as usize].unwrap_or(usize::MAX);
+
+        // Unsent reservations have been promised room that the workers still show as free.
         if room <= state.unsent[kind as usize] || state.reserved[kind as usize] >= limit {
             return None;
         }
+
         state.reserved[kind as usize] += 1;
         state.unsent[kind as usize] += 1;
         Some(Reservation { workers: Arc::clone(self), kind, is_sent: false })
@@ -322,6 +337,8 @@ impl Workers {
     ) -> Option<Sent> {
         let subject =
             Subject { instance: task.request.instance_id.as_str().into(), activity: None };
+
+        // `None` waits for a change of the workers and tries again; `Some(None)` gives up.
         let send = || {
             let mut state = self.state.lock();
             if !state.workers.iter().any(|worker| recipient.admits(worker)) {
@@ -329,19 +346,20 @@ impl Workers {
             }
 
             // Without a token, the response to an abandoned turn could be taken for the response to this one.
-            let earlier = state.in_flight_for(&subject).map(|item| item.worker);
-            if earlier
-                .and_then(|number| state.worker(number))
-                .is_some_and(|worker| !worker.returns_tokens)
+            if let Some(number) = state.in_flight_for(&subject).map(|item| item.worker)
+                && let Some(worker) = state.worker(number)
+                && !worker.returns_tokens
             {
                 return None;
             }
+
             let worker = state.choose(&ticket.class, recipient)?;
             let (request, after) = state.worker(worker)?.turn(task);
             let purpose = task.purpose.clone();
             let queued = Queued { after, purpose, ..Queued::of(Work::Turn(request), None) };
-            let about = (subject.clone(), StepOrigin::default());
-            self.send(&mut state, &mut ticket.reservation, worker, about, queued).map(Some)
+            let reservation = &mut ticket.reservation;
+            let origin = StepOrigin::default();
+            self.send(&mut state, reservation, worker, subject.clone(), origin, queued).map(Some)
         };
         self.when(send).await
     }
@@ -358,20 +376,18 @@ impl Workers {
         let run = instance.and_then(|instance| instance.execution_id.clone()).unwrap_or_default();
         let id = instance.map_or("", |instance| &instance.instance_id);
         let request_id = (runner != id).then(|| runner.to_owned());
+
+        // An activity of an earlier run may be in flight under the same number; see `NUMBER_OFFSET`.
         let mut subject = Subject { instance: id.into(), activity: Some(request.task_id) };
         while state.in_flight_for(&subject).is_some_and(|earlier| earlier.origin.run != run) {
             request.task_id = request.task_id.wrapping_add(NUMBER_OFFSET);
             subject.activity = Some(request.task_id);
         }
+
         let worker = state.choose(&ticket.class, Recipient::ANY)?;
         let queued = Queued::of(Work::Activity(request), ticket.memory.take());
-        self.send(
-            &mut state,
-            &mut ticket.reservation,
-            worker,
-            (subject, StepOrigin { run, request_id }),
-            queued,
-        )
+        let origin = StepOrigin { run, request_id };
+        self.send(&mut state, &mut ticket.reservation, worker, subject, origin, queued)
     }
 
     fn send(
@@ -379,12 +395,14 @@ impl Workers {
         state: &mut State,
         reservation: &mut Reservation,
         worker: u64,
-        (subject, origin): (Subject, StepOrigin),
+        subject: Subject,
+        origin: StepOrigin,
         mut queued: Queued,
     ) -> Option<Sent> {
-        let token = state.next;
+        let token = state.next_number;
         let kind = reservation.kind as usize;
         queued.item.completion_token = hexadecimal(token);
+
         let chosen = state.worker(worker)?;
         let has_functions = chosen.has_functions();
         // The workers of durable functions accept messages of any size.
@@ -401,8 +419,13 @@ impl Workers {
         chosen.in_flight[kind] += 1;
 
         let connection = Weak::clone(&chosen.connection);
-        state.next += 1;
-        state.unsent[kind] -= usize::from(!std::mem::replace(&mut reservation.is_sent, true));
+        state.next_number += 1;
+        // One reservation can serve several sends, as when a turn is offered to another worker.
+        if !reservation.is_sent {
+            reservation.is_sent = true;
+            state.unsent[kind] -= 1;
+        }
+
         let (responder, response) = oneshot::channel();
         let (on_disconnect, disconnect) = oneshot::channel();
         state.tokens.insert(subject.clone(), token);
@@ -445,20 +468,24 @@ impl Workers {
         };
 
         let mut state = self.state.lock();
-        let returned = u64::from_str_radix(token, 16).ok();
-        let token = returned.or_else(|| {
+        let returned_token = u64::from_str_radix(token, 16).ok();
+        let token = returned_token.or_else(|| {
             state.tokens.get(&Subject { instance: instance.as_str().into(), activity }).copied()
         });
-        let is_about = |token: &u64| {
-            state.in_flight.get(token).is_some_and(|InFlight { subject, .. }| {
+        let Some(token) = token else { return false };
+
+        // A token alone does not end an item: the response must also be about its subject.
+        let is_about_item =
+            state.in_flight.get(&token).is_some_and(|InFlight { subject, .. }| {
                 *subject.instance == **instance && subject.activity == activity
-            })
-        };
-        let Some(item) = token.filter(is_about).and_then(|token| state.forget(token)) else {
+            });
+        if !is_about_item {
             return false;
-        };
+        }
+        let Some(item) = state.forget(token) else { return false };
+
         if let Some(worker) = state.worker(item.worker) {
-            worker.returns_tokens = returned.is_some();
+            worker.returns_tokens = returned_token.is_some();
             let is_end = |action: &pb::WorkflowAction| {
                 matches!(action.workflow_action_type, Some(WorkflowActionType::CompleteWorkflow(_)))
             };
@@ -476,7 +503,8 @@ impl Workers {
     /// Records that `worker` does not know the activity `name`. Returns whether another one may.
     pub(crate) fn lacks_activity(&self, worker: u64, name: &str) -> bool {
         let mut state = self.state.lock();
-        if let Some(worker) = state.worker(worker).filter(|worker| worker.lacks.len() < CACHED_MAX)
+        if let Some(worker) = state.worker(worker)
+            && worker.lacks.len() < CACHED_MAX
         {
             worker.lacks.insert(name.to_owned());
         }
@@ -487,7 +515,8 @@ impl Workers {
     pub(crate) fn connect(
         self: &Arc<Self>,
         world: &Arc<dyn World>,
-        (capabilities, concurrency): (&[i32], [usize; 2]),
+        capabilities: &[i32],
+        concurrency: [usize; 2],
         connection: Weak<()>,
         on_end: impl FnOnce() + Send + 'static,
     ) -> WorkStream {
@@ -498,7 +527,8 @@ impl Workers {
             Library::Sdk
         };
         let pinged = can(pb::WorkerCapability::HealthPing).then_some(world);
-        self.add(library, concurrency, connection, pinged, on_end).1
+        let (_, stream) = self.add(library, concurrency, connection, pinged, on_end);
+        stream
     }
 
     /// Returns the number of the new worker, and its stream.
@@ -512,8 +542,8 @@ impl Workers {
     ) -> (u64, WorkStream) {
         let (items, receiver) = mpsc::channel(concurrency.iter().sum());
         let mut state = self.state.lock();
-        let number = state.next;
-        state.next += 1;
+        let number = state.next_number;
+        state.next_number += 1;
         state.workers.push(Worker {
             number,
             items,
@@ -543,22 +573,31 @@ impl Workers {
             return;
         }
         state.workers.retain(|worker| worker.number != number);
+
+        // A worker closes its stream when it gets an oversized message, so such an item is taken for the cause.
         let is_too_large =
             |item: &InFlight| item.worker == number && item.bytes > MESSAGE_BYTES_MAX;
         let has_too_large = state.in_flight.values().any(is_too_large);
         let mut abandoned = Vec::new();
         for (token, item) in state.in_flight.iter_mut().filter(|(_, item)| item.worker == number) {
-            let why = match has_too_large {
-                true if is_too_large(item) => Disconnect::TooLarge(item.bytes),
-                true => Disconnect::OtherTooLarge,
-                false => Disconnect::Gone,
+            let why = if is_too_large(item) {
+                Disconnect::TooLarge(item.bytes)
+            } else if has_too_large {
+                Disconnect::OtherTooLarge
+            } else {
+                Disconnect::Gone
             };
-            if item.on_disconnect.take().is_none_or(|waiting| waiting.send(why).is_err()) {
+            // An item that is awaited stays until its `Sent` is dropped, since its response may still come.
+            let is_awaited =
+                item.on_disconnect.take().is_some_and(|waiting| waiting.send(why).is_ok());
+            if !is_awaited {
                 abandoned.push(*token);
             }
         }
 
-        abandoned.into_iter().for_each(|token| drop(state.forget(token)));
+        for token in abandoned {
+            state.forget(token);
+        }
         drop(state);
         self.changed.notify_waiters();
     }
@@ -619,6 +658,7 @@ impl Sent {
 impl Drop for Sent {
     fn drop(&mut self) {
         let mut state = self.workers.state.lock();
+        // Closed under the lock, so that a later disconnect finds nobody waiting, and forgets the item itself.
         self.disconnect.close();
         if state.worker(self.worker).is_none() {
             state.forget(self.token);
