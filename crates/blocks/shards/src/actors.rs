@@ -5,7 +5,7 @@
 
 use crate::{
     Sharded,
-    guards::TIMEOUT,
+    guards::{FetchedGuard, TIMEOUT},
     map::{Map, Phase},
     map_change::MapChange,
     refusals::{refused, unusable, unwritten},
@@ -51,7 +51,9 @@ impl Sharded {
     /// Whether the map may have taken keys of actors to other shards than `own_shard`. Each shard has `time` to tell.
     pub(crate) async fn may_have_actors_beyond(&self, own_shard: &str, time: Duration) -> bool {
         // A store that is down does not stop a start.
-        let Ok(Some((map, _))) = self.in_time(time, own_shard, self.fetch(own_shard)).await else {
+        let Ok(Some(FetchedGuard { map, .. })) =
+            self.in_time(time, own_shard, self.fetch_guard(own_shard)).await
+        else {
             return false;
         };
         for shard in &map.shards {
@@ -152,7 +154,7 @@ impl Sharded {
         let Some(guard) = self.guard(shard, map).await.map_err(GetError::before_write)? else {
             return Ok(false);
         };
-        self.commit((shard, &guard), vec![change], self.deadline()).await
+        self.commit(shard, &guard, vec![change], self.deadline()).await
     }
 }
 

@@ -133,7 +133,7 @@ impl Sharded {
         }
 
         let etag = self.confirmed(shard, map).await?.ok_or_else(busy)?;
-        let written = self.put(shard, Some(&etag), map).await;
+        let written = self.put_guard(shard, Some(&etag), map).await;
         match written {
             Ok(_) => Ok(()),
             // That says nothing about the shard.
@@ -250,15 +250,15 @@ impl Sharded {
     /// Gives an empty store the map that does not have it yet, so that it is noticed if it ever loses its guard.
     async fn join(&self, shard: &str, map: &Map, is_dry_run: bool) -> Result<(), GetError> {
         let guard = self.read_guard(shard).await?;
-        if guard.as_ref().is_some_and(|(epoch, _)| *epoch > map.epoch) {
+        if guard.as_ref().is_some_and(|guard| guard.epoch > map.epoch) {
             return Err(busy());
         } else if !self.is_empty(shard).await? {
             return Err(refused(format!(
                 "{shard} has keys of the app, and a new shard must have none"
             )));
         }
-        let is_joined =
-            is_dry_run || self.put(shard, guard.as_ref().map(|(_, etag)| &**etag), map).await?;
+        let is_joined = is_dry_run
+            || self.put_guard(shard, guard.as_ref().map(|guard| &*guard.etag), map).await?;
         if is_joined { Ok(()) } else { Err(busy()) }
     }
 
@@ -266,7 +266,7 @@ impl Sharded {
     async fn check_last_copies(&self, map: &Map) -> Result<(), GetError> {
         let mut behind = Vec::new();
         for shard in &map.shards {
-            if self.read_guard(&shard.name).await?.is_none_or(|(epoch, _)| epoch < shard.epoch_min)
+            if self.read_guard(&shard.name).await?.is_none_or(|guard| guard.epoch < shard.epoch_min)
             {
                 behind.push(&shard.name);
             }
@@ -305,7 +305,7 @@ impl Sharded {
             .shard(shard)
             .ok_or_else(|| refused(format!("{shard} is none of the shards")))?
             .epoch_min;
-        let changes = guard.as_ref().is_none_or(|(epoch, _)| *epoch < epoch_min);
+        let changes = guard.as_ref().is_none_or(|guard| guard.epoch < epoch_min);
         if changes {
             self.check_last_copies(map).await?;
         }
@@ -326,13 +326,13 @@ impl Sharded {
                 Phase::Moving(_) => false,
                 _ if first == shard => true,
                 _ => match self.confirmed(first, map).await {
-                    Ok(Some(etag)) => self.put(first, Some(&etag), &next).await?,
+                    Ok(Some(etag)) => self.put_guard(first, Some(&etag), &next).await?,
                     _ => false,
                 },
             };
-            self.put(
+            self.put_guard(
                 shard,
-                guard.as_ref().map(|(_, etag)| &**etag),
+                guard.as_ref().map(|guard| &*guard.etag),
                 if is_next { &next } else { map },
             )
             .await?;

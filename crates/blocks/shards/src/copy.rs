@@ -73,7 +73,7 @@ impl Sharded {
             return Some(Ok(false));
         };
         let set = Set { concurrency: Concurrency::IfAbsent, ..Set::new(marker(map, key), "1") };
-        match self.commit((target, &guard), vec![Change::Set(set)], deadline).await {
+        match self.commit(target, &guard, vec![Change::Set(set)], deadline).await {
             Err(ApplyError::EtagMismatch { .. }) => Some(Ok(false)),
             written => Some(written),
         }
@@ -118,7 +118,7 @@ impl Sharded {
             let is_written = if changes.is_empty() {
                 Ok(true)
             } else {
-                self.commit((target, &guard), changes, self.deadline()).await
+                self.commit(target, &guard, changes, self.deadline()).await
             };
             match is_written {
                 Ok(true) => (rest, copied) = (later, copied + missing.len() as u64),

@@ -2,7 +2,7 @@
 
 use crate::{
     ShardSettings, Sharded,
-    guards::TIMEOUT,
+    guards::{FIRST_MAP_TURN, FetchedGuard, TIMEOUT},
     map::{Layout, Map, Phase, Place, Shard},
     plan::Units,
     refusals::unusable,
@@ -16,7 +16,7 @@ const FIRST_LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Sharded {
     async fn first_map(&self) -> Result<Arc<Map>, GetError> {
-        let _turn = self.turns[""].lock().await;
+        let _turn = self.turns[FIRST_MAP_TURN].lock().await;
         loop {
             match self.known_map() {
                 Some(map) if matches!(map.phase, Phase::Joining) => {
@@ -34,12 +34,13 @@ impl Sharded {
     async fn look(&self, timeout: Duration) -> Result<bool, GetError> {
         let names = self.settings.stores.iter().map(|(name, ..)| name);
         let replies =
-            join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch(name)))).await;
+            join_all(names.clone().map(|name| self.in_time(timeout, name, self.fetch_guard(name))))
+                .await;
         self.check_one_map(&replies).await?;
 
         let guards: Vec<_> = names
             .zip(replies)
-            .map(|(name, reply)| reply?.map(|guard| self.learn(name, guard)).transpose())
+            .map(|(name, reply)| reply?.map(|guard| self.note_guard(name, guard)).transpose())
             .collect();
         if self.known_map().is_some() {
             Ok(true)
@@ -52,14 +53,14 @@ impl Sharded {
     /// store of the settings has answered.
     async fn check_one_map(
         &self,
-        replies: &[Result<Option<(Map, String)>, GetError>],
+        replies: &[Result<Option<FetchedGuard>, GetError>],
     ) -> Result<(), GetError> {
         let stores = &self.settings.stores;
         let key = &self.guard_key;
         let mut maps = stores
             .iter()
             .zip(replies)
-            .filter_map(|((name, ..), reply)| Some((name, &reply.as_ref().ok()?.as_ref()?.0)));
+            .filter_map(|((name, ..), reply)| Some((name, &reply.as_ref().ok()?.as_ref()?.map)));
         let (Some((name, map)), first) = (maps.next(), &stores[0].0) else { return Ok(()) };
         let why = match maps.find(|(_, other)| other.id != map.id) {
             Some((other, _)) => format!("{name} and {other} have different maps"),
@@ -133,7 +134,7 @@ impl Sharded {
             layout,
             phase: Phase::Joining,
         };
-        self.put(first, None, &map).await.map(drop)
+        self.put_guard(first, None, &map).await.map(drop)
     }
 
     /// With an empty first shard, no other place may have keys of the app, and all shards must keep theirs.

@@ -27,6 +27,10 @@ use std::{
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a map is offered to a shard. It may have to wait for the transaction of a runtime that is paused.
 const OFFERS_MAX: u32 = 15;
+/// The pause after an offer that has failed.
+const OFFER_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The entry of [`Sharded::turns`] that is held while the first map is looked for.
+pub(crate) const FIRST_MAP_TURN: &str = "";
 
 /// The settings of a sharded store. Weights, strategy and pins are only for its first map.
 #[derive(Clone, Debug)]
@@ -55,7 +59,7 @@ pub struct Sharded {
     /// The key of the guard in each shard.
     pub(crate) guard_key: String,
     cache: Mutex<GuardCache>,
-    /// For each shard, held while its guard is read or replaced; under the empty name, while the first map is looked for.
+    /// For each shard, held while its guard is read or replaced; and [`FIRST_MAP_TURN`].
     pub(crate) turns: BTreeMap<String, tokio::sync::Mutex<()>>,
     pub(crate) recent: Recent,
     /// The shards that evict keys, each with the setting that says so.
@@ -68,8 +72,22 @@ pub struct Sharded {
 struct GuardCache {
     /// The newest that was seen.
     map: Option<Arc<Map>>,
-    /// For each shard, the epoch of its map and the etag of its guard.
-    guards: BTreeMap<String, (u64, Arc<str>)>,
+    /// By shard. An entry may be outdated, which the next request that depends on its etag finds out.
+    guards: BTreeMap<String, GuardVersion>,
+}
+
+/// The state in which the guard of a shard was seen.
+#[derive(Clone)]
+pub(crate) struct GuardVersion {
+    /// That of its map.
+    pub(crate) epoch: u64,
+    pub(crate) etag: Arc<str>,
+}
+
+/// The guard of a shard, as it was just read.
+pub(crate) struct FetchedGuard {
+    pub(crate) map: Map,
+    pub(crate) etag: String,
 }
 
 /// The value of a guard.
@@ -80,7 +98,7 @@ struct Guard<'a> {
     map: Cow<'a, Map>,
 }
 
-pub(crate) fn json(key: &str, value: &impl Serialize) -> Set {
+pub(crate) fn set_json(key: &str, value: &impl Serialize) -> Set {
     let content_type = Some("application/json".to_owned());
     Set { content_type, ..Set::new(key, serde_json::to_vec(value).unwrap_or_default()) }
 }
@@ -89,7 +107,8 @@ impl Sharded {
     /// It uses its shards from the first request on. Keys move only while some runtime runs [`Sharded::keep_moving`].
     #[must_use]
     pub fn new(settings: ShardSettings, world: Arc<dyn World>) -> Arc<Self> {
-        Self::open(settings, false, world)
+        let is_for_actors = false;
+        Self::open(settings, is_for_actors, world)
     }
 
     pub(crate) fn open(
@@ -101,7 +120,10 @@ impl Sharded {
         Arc::new(Self {
             prefix: Prefix(settings.prefix.clone()),
             guard_key: StoredKey::ShardGuard { prefix: &settings.prefix }.to_string(),
-            turns: names.chain([String::new()]).map(|name| (name, Default::default())).collect(),
+            turns: names
+                .chain([FIRST_MAP_TURN.to_owned()])
+                .map(|name| (name, Default::default()))
+                .collect(),
             is_for_actors,
             shard_of_actors: OnceLock::new(),
             cache: Mutex::default(),
@@ -114,10 +136,10 @@ impl Sharded {
     }
 
     pub(crate) fn store(&self, shard: &str) -> Result<&AnyStore, GetError> {
-        let entry = self.settings.stores.iter().find(|(name, ..)| name == shard);
-        entry
-            .map(|(.., store)| store)
-            .ok_or_else(|| unusable(format!("the setting shards of this runtime lacks {shard}")))
+        match self.settings.stores.iter().find(|(name, ..)| name == shard) {
+            Some((.., store)) => Ok(store),
+            None => Err(unusable(format!("the setting shards of this runtime lacks {shard}"))),
+        }
     }
 
     pub(crate) fn guarded(&self, shard: &str) -> Result<&dyn Guarded, GetError> {
@@ -143,29 +165,33 @@ impl Sharded {
         self.cache.lock().map.clone()
     }
 
-    /// The map in a shard's guard, and its etag.
-    pub(crate) async fn fetch(&self, shard: &str) -> Result<Option<(Map, String)>, GetError> {
+    /// Reads the guard of a shard, and leaves the cache alone.
+    pub(crate) async fn fetch_guard(&self, shard: &str) -> Result<Option<FetchedGuard>, GetError> {
         let Some(item) = self.store(shard)?.get(&self.guard_key).await? else { return Ok(None) };
-        let guard = serde_json::from_slice::<Guard<'_>>(&item.data).ok();
-        let guard = guard
-            .filter(|guard| !guard.map.shards.is_empty() && !guard.map.layout.ranges.is_empty());
-        match guard.ok_or_else(|| {
-            unusable(format!("the map in {shard} is damaged, or of a later release"))
-        })? {
-            Guard { shard: other, .. } if other != shard => {
-                Err(unusable(format!("{shard} leads to the store that is the shard {other}")))
+        let is_complete = |map: &Map| !map.shards.is_empty() && !map.layout.ranges.is_empty();
+        let guard = match serde_json::from_slice::<Guard<'_>>(&item.data) {
+            Ok(guard) if is_complete(&guard.map) => guard,
+            _ => {
+                let why = format!("the map in {shard} is damaged, or of a later release");
+                return Err(unusable(why));
             }
-            guard => Ok(Some((guard.map.into_owned(), item.etag))),
+        };
+
+        if guard.shard != shard {
+            let other = guard.shard;
+            return Err(unusable(format!("{shard} leads to the store that is the shard {other}")));
         }
+        Ok(Some(FetchedGuard { map: guard.map.into_owned(), etag: item.etag }))
     }
 
-    pub(crate) fn learn(
+    /// Caches the version of a guard, and its map if that is the newest so far.
+    pub(crate) fn note_guard(
         &self,
         shard: &str,
-        (map, etag): (Map, String),
-    ) -> Result<(u64, Arc<str>), GetError> {
+        FetchedGuard { map, etag }: FetchedGuard,
+    ) -> Result<GuardVersion, GetError> {
         let mut cache = self.cache.lock();
-        let guard = (map.epoch, Arc::<str>::from(etag));
+        let guard = GuardVersion { epoch: map.epoch, etag: etag.into() };
         match &cache.map {
             Some(newest) if newest.id != map.id => {
                 return Err(unusable(format!("{shard} is a shard of another store")));
@@ -177,22 +203,21 @@ impl Sharded {
         Ok(guard)
     }
 
-    /// The epoch and the etag of a shard's guard, if it has one.
-    pub(crate) async fn read_guard(
-        &self,
-        shard: &str,
-    ) -> Result<Option<(u64, Arc<str>)>, GetError> {
-        self.fetch(shard).await?.map(|guard| self.learn(shard, guard)).transpose()
+    /// Reads and caches the guard of a shard, if it has one.
+    pub(crate) async fn read_guard(&self, shard: &str) -> Result<Option<GuardVersion>, GetError> {
+        let Some(guard) = self.fetch_guard(shard).await? else { return Ok(None) };
+        self.note_guard(shard, guard).map(Some)
     }
 
     /// Replaces the guard with this etag, or creates it. Returns whether that condition held.
-    pub(crate) async fn put(
+    pub(crate) async fn put_guard(
         &self,
         shard: &str,
         etag: Option<&str>,
         map: &Map,
     ) -> Result<bool, GetError> {
-        let set = json(&self.guard_key, &Guard { shard: shard.into(), map: Cow::Borrowed(map) });
+        let set =
+            set_json(&self.guard_key, &Guard { shard: shard.into(), map: Cow::Borrowed(map) });
         let written = match etag {
             Some(etag) => {
                 self.guarded(shard)?
@@ -208,6 +233,8 @@ impl Sharded {
                 self.store(shard)?.apply(changes, Vec::new(), self.deadline()).await
             }
         };
+
+        // Whatever the outcome, the cached etag may be outdated now, and a write does not return the new one.
         self.cache.lock().guards.remove(shard);
         match written {
             Err(ApplyError::EtagMismatch { .. }) => Ok(false),
@@ -216,17 +243,14 @@ impl Sharded {
     }
 
     /// Notes that a shard's guard no longer has this etag.
-    pub(crate) fn forget(&self, shard: &str, etag: &str) {
-        self.cache.lock().guards.retain(|name, (_, cached)| name != shard || **cached != *etag);
+    pub(crate) fn forget_guard(&self, shard: &str, etag: &str) {
+        self.cache.lock().guards.retain(|name, cached| name != shard || *cached.etag != *etag);
     }
 
     fn known_guard(&self, shard: &str, map: &Map) -> Option<Arc<str>> {
-        self.cache
-            .lock()
-            .guards
-            .get(shard)
-            .filter(|(epoch, _)| *epoch == map.epoch)
-            .map(|(_, etag)| Arc::clone(etag))
+        let cache = self.cache.lock();
+        let cached = cache.guards.get(shard)?;
+        (cached.epoch == map.epoch).then(|| Arc::clone(&cached.etag))
     }
 
     /// The etag with which a shard has had `map`, which it is given if need be. `None` if there is a newer map.
@@ -238,8 +262,10 @@ impl Sharded {
     }
 
     async fn offer(&self, shard: &str, map: &Map) -> Result<Option<Arc<str>>, GetError> {
+        // Only the shards of the settings have an entry in `turns`.
         self.store(shard)?;
         let _turn = self.turns[shard].lock().await;
+
         let mut failures = 0;
         let epoch_min = map.shard(shard).map_or(0, |shard| shard.epoch_min);
         loop {
@@ -250,8 +276,9 @@ impl Sharded {
             }
 
             let etag = match self.read_guard(shard).await? {
-                Some((epoch, _)) if epoch >= map.epoch => continue,
-                Some((epoch, etag)) if epoch >= epoch_min => Some(etag),
+                // The read has filled the cache, from which the next round answers.
+                Some(guard) if guard.epoch >= map.epoch => continue,
+                Some(guard) if guard.epoch >= epoch_min => Some(guard.etag),
                 None if epoch_min == 0 => None,
                 Some(_) => {
                     return Err(unusable(format!(
@@ -270,12 +297,14 @@ impl Sharded {
                     )));
                 }
             };
-            if let Err(error) = self.put(shard, etag.as_deref(), map).await {
+
+            // Whether this write or that of another runtime wins, the next round reads the result.
+            if let Err(error) = self.put_guard(shard, etag.as_deref(), map).await {
                 failures += 1;
                 if failures == OFFERS_MAX {
                     return Err(error);
                 }
-                self.world.sleep(Duration::from_millis(50)).await;
+                self.world.sleep(OFFER_RETRY_DELAY).await;
             }
         }
     }
@@ -287,43 +316,48 @@ impl Sharded {
         map: &Map,
     ) -> Result<Option<Arc<str>>, GetError> {
         while let Some(etag) = self.guard(shard, map).await? {
-            if self.guarded(shard)?.get_with_guard(&self.guard_key, &[]).await?.1.as_deref()
-                == Some(&*etag)
-            {
+            let (_, current) = self.guarded(shard)?.get_with_guard(&self.guard_key, &[]).await?;
+            if current.as_deref() == Some(&*etag) {
                 return Ok(Some(etag));
             }
-            self.forget(shard, &etag);
+            self.forget_guard(shard, &etag);
         }
         Ok(None)
     }
 
     /// Brings `map` to all its shards. Returns `false` if there is a newer one.
     pub(crate) async fn spread(&self, map: &Map) -> Result<bool, GetError> {
-        Ok(try_join_all(map.shards.iter().map(|shard| self.confirmed(&shard.name, map)))
-            .await?
-            .iter()
-            .all(Option::is_some))
+        let etags =
+            try_join_all(map.shards.iter().map(|shard| self.confirmed(&shard.name, map))).await?;
+        Ok(etags.iter().all(Option::is_some))
     }
 
     /// Spreads `map`, and decides that `next` follows it. Returns `false` if another has followed it.
     pub(crate) async fn advance(&self, map: &Map, next: Map) -> Result<bool, GetError> {
         let first = &map.shards[0].name;
-        let (true, Some(etag)) = (self.spread(map).await?, self.guard(first, map).await?) else {
-            return Ok(false);
+        let is_spread = self.spread(map).await?;
+        let etag = match self.guard(first, map).await? {
+            Some(etag) if is_spread => etag,
+            _ => return Ok(false),
         };
-        let is_decided = self.put(first, Some(&etag), &next).await?;
-        self.read_guard(first).await.map(|_| is_decided)
+
+        let is_decided = self.put_guard(first, Some(&etag), &next).await?;
+        // This runtime learns the map that was decided, whether that is `next` or another.
+        self.read_guard(first).await?;
+        Ok(is_decided)
     }
 
     /// The shard key of a stored key that has been [checked](Sharded::checked).
     pub(crate) fn shard_key<'a>(&self, stored: &'a str) -> &'a str {
-        self.prefix.placed(stored, true).unwrap_or_default()
+        let places_actors = true;
+        self.prefix.placed(stored, places_actors).unwrap_or_default()
     }
 
     /// Applies changes if the shard's guard has this etag, and returns whether it had.
     pub(crate) async fn commit(
         &self,
-        (shard, etag): (&str, &str),
+        shard: &str,
+        etag: &str,
         changes: Vec<Change>,
         deadline: Deadline,
     ) -> Result<bool, ApplyError> {
@@ -341,7 +375,7 @@ impl Sharded {
 
         match applied {
             Err(ApplyError::EtagMismatch { key }) if key == guard => {
-                self.forget(shard, etag);
+                self.forget_guard(shard, etag);
                 Ok(false)
             }
             applied => applied.map(|()| true),

@@ -4,7 +4,7 @@
 use crate::{
     Sharded,
     copy::markers,
-    guards::{TIMEOUT, json},
+    guards::{TIMEOUT, set_json},
     map::{Map, Phase},
     refusals::unwritten,
 };
@@ -278,7 +278,7 @@ impl Run<'_> {
             return Ok(None);
         };
         if count > 0
-            && !store.commit((shard, &guard), changes, store.deadline()).await.map_err(unwritten)?
+            && !store.commit(shard, &guard, changes, store.deadline()).await.map_err(unwritten)?
         {
             return Ok(None);
         }
@@ -288,9 +288,9 @@ impl Run<'_> {
     async fn save(&mut self) -> Result<(), GetError> {
         let store = self.store;
         let first = &self.map.shards[0].name;
-        let changes = vec![Change::Set(json(&store.progress_key(), &self.progress))];
+        let changes = vec![Change::Set(set_json(&store.progress_key(), &self.progress))];
         if let Some(guard) = store.guard(first, self.map).await? {
-            store.commit((first, &guard), changes, store.deadline()).await.map_err(unwritten)?;
+            store.commit(first, &guard, changes, store.deadline()).await.map_err(unwritten)?;
         }
         self.reported = store.world.mono();
         Ok(())

@@ -86,7 +86,7 @@ impl Sharded {
 
         let (items, now) = self.guarded(shard)?.get_with_guard(&self.guard_key, keys).await?;
         if now.as_deref() != Some(&*etag) {
-            self.forget(shard, &etag);
+            self.forget_guard(shard, &etag);
             return Ok(None);
         }
 

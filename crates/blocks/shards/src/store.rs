@@ -151,7 +151,7 @@ impl Sharded {
 
         let twin = if is_shared { changes.iter().find_map(twin_of) } else { None };
         changes.extend(twin.iter().map(|(_, set)| Change::Set(set.clone())));
-        match (self.commit((shard, &guard), changes, deadline).await, twin) {
+        match (self.commit(shard, &guard, changes, deadline).await, twin) {
             (Err(ApplyError::EtagMismatch { key }), Some((id, old))) if key == old.key => {
                 Err(ApplyError::EtagMismatch { key: id })
             }

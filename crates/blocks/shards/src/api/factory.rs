@@ -17,22 +17,32 @@ use std::{sync::Arc, time::Duration};
 /// How long a shard that is down holds up a start or a reload.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 const SHARDS_MAX: usize = 64;
+const WEIGHT_MAX: u32 = 1_000;
 /// What stands before the name under which the embedded store has the keys of a component.
 const EMBEDDED: &str = "embedded:";
 
+/// Splits an item of the setting `shards`. Without a weight, that is 1.
 fn name_and_weight(item: &str) -> (&str, u32) {
-    let weighted = item
-        .rsplit_once(':')
-        .filter(|(name, _)| *name != "embedded")
-        .and_then(|(name, weight)| Some((name.trim(), weight.trim().parse().ok()?)));
-    weighted.unwrap_or((item, 1))
+    // In `embedded:1`, the number is the name.
+    if let Some((name, weight)) = item.rsplit_once(':')
+        && name != "embedded"
+        && let Ok(weight) = weight.trim().parse()
+    {
+        return (name.trim(), weight);
+    }
+    (item, 1)
+}
+
+fn shard_name(item: &str) -> &str {
+    let (name, _) = name_and_weight(item);
+    name
 }
 
 /// Whether `item` is an embedded shard whose name ends in what was meant as a weight. Other shards need no such check,
 /// since their names must be those of components.
 fn has_malformed_weight(item: &str) -> bool {
     let Some(region) = item.strip_prefix(EMBEDDED) else { return false };
-    if name_and_weight(item).0 != item {
+    if shard_name(item) != item {
         return false;
     }
 
@@ -85,7 +95,7 @@ fn read_pins(settings: &Settings<'_>) -> Result<Vec<(String, String)>, Issue> {
         return Err(settings.unusable("shards", &why));
     }
 
-    let names: Vec<&str> = items(shards).map(|item| name_and_weight(item).0).collect();
+    let names: Vec<&str> = items(shards).map(shard_name).collect();
     pins(settings.text("pins").unwrap_or_default(), &names).ok_or_else(|| {
         settings.malformed(
             "pins",
@@ -102,11 +112,12 @@ impl StoreType for ShardedType {
 
     fn parts(component: &Component) -> Vec<String> {
         let shards = items(component.literal("shards").unwrap_or_default());
-        shards.map(|item| name_and_weight(item).0.to_owned()).collect()
+        shards.map(|item| shard_name(item).to_owned()).collect()
     }
 
     fn check(settings: &Settings<'_>) -> Option<Issue> {
-        settings.text("shards").and(read_pins(settings).err())
+        let issue = read_pins(settings).err();
+        if settings.text("shards").is_some() { issue } else { None }
     }
 
     /// Notes which of its shards actors use directly, and refuses that if their keys have moved.
@@ -119,11 +130,9 @@ impl StoreType for ShardedType {
                 assembly.built.of::<StateComponent>().get(actor_store::name(assembly.declared));
             let sharded = assembly.built.of::<ShardedComponent>().get(&component.head.name);
             let Some((of_actors, sharded)) = of_actors.zip(sharded) else { return Ok(()) };
-            let used = sharded
-                .settings()
-                .stores
-                .iter()
-                .find(|(.., store)| store.is_same_place(&of_actors.store));
+
+            let stores = &sharded.settings().stores;
+            let used = stores.iter().find(|(.., store)| store.is_same_place(&of_actors.store));
             let Some((shard, ..)) = used else { return Ok(()) };
             sharded.store.shard_of_actors.get_or_init(|| shard.clone());
             if !sharded.store.may_have_actors_beyond(shard, SEARCH_TIMEOUT).await {
@@ -145,12 +154,13 @@ impl StoreType for ShardedType {
     ) -> Result<AnyStore, Failure> {
         let Spec { name, ref settings, .. } = *spec;
         let pins = read_pins(settings)?;
+
         let mut stores = Vec::<(String, u32, AnyStore)>::new();
         for item in items(settings.required("shards")?) {
             note_joined_shards(assembly, item);
             let (shard, weight) = name_and_weight(item);
             let store = open_shard(assembly, settings, shard)?;
-            if weight > 1_000
+            if weight > WEIGHT_MAX
                 || shard.contains([' ', '='])
                 || stores.len() == SHARDS_MAX
                 || stores.iter().any(|(listed, ..)| listed == shard)
@@ -168,26 +178,22 @@ impl StoreType for ShardedType {
         }
         check_equally_durable(assembly, settings, &stores)?;
 
-        let strategy =
-            match settings.text("strategy").map(|text| text.trim().to_ascii_lowercase()).as_deref()
-            {
-                None | Some("hash") => Strategy::Hash,
-                Some("range") => Strategy::Range,
-                Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
-            };
+        let strategy = settings.text("strategy").map(|text| text.trim().to_ascii_lowercase());
+        let strategy = match strategy.as_deref() {
+            None | Some("hash") => Strategy::Hash,
+            Some("range") => Strategy::Range,
+            Some(_) => return Err(settings.malformed("strategy", "hash or range").into()),
+        };
+
         for (shard, ..) in &stores {
-            assembly.built.remove(shard);
-            assembly
-                .built
-                .registered
-                .iter_mut()
-                .filter(|component| component.name == *shard)
-                .for_each(|component| component.capabilities = vec!["SHARD".to_owned()]);
+            hide_from_app(assembly, shard);
         }
 
+        // The component may have been of the embedded store before, under its own name.
+        let (first_shard, ..) = &stores[0];
         let former = format!("{EMBEDDED}{name}");
         let former = match open_shard(assembly, settings, &former) {
-            Ok(AnyStore::Embedded(store)) if stores[0].0 != former => Some((former, store)),
+            Ok(AnyStore::Embedded(store)) if *first_shard != former => Some((former, store)),
             _ => None,
         };
 
@@ -196,6 +202,7 @@ impl StoreType for ShardedType {
             && stores.iter().all(|(.., store)| {
                 store.scope_prefix(assembly.namespace, assembly.app_id) == prefix
             });
+
         let store = Sharded::open(
             ShardSettings { prefix, stores, strategy, pins, former },
             is_for_actors,
@@ -203,6 +210,16 @@ impl StoreType for ShardedType {
         );
         assembly.built.insert(name.to_owned(), Arc::new(ShardedComponent::new(Arc::clone(&store))));
         Ok(AnyStore::External(store))
+    }
+}
+
+/// Requests straight to a shard would bypass the map. The component stays listed, as a shard.
+fn hide_from_app(assembly: &mut Assembly<'_>, shard: &str) {
+    assembly.built.remove(shard);
+    for component in &mut assembly.built.registered {
+        if component.name == shard {
+            component.capabilities = vec!["SHARD".to_owned()];
+        }
     }
 }
 
@@ -232,10 +249,13 @@ pub(crate) fn check_shards_apart(assembly: &Assembly<'_>) -> Result<(), Failure>
     for (name, settings) in sharded.iter().map(|(name, component)| (name, component.settings())) {
         for (other, component) in assembly.built.of::<StateComponent>() {
             let prefix = component.prefix.start(assembly.app_id, assembly.namespace, other);
+
+            // If the other store is sharded too, its keys are in its shards.
             let shards =
                 sharded.get(other).into_iter().flat_map(|sharded| &sharded.settings().stores);
             let places: Vec<_> =
                 shards.map(|(.., store)| store).chain([&component.store]).collect();
+
             let shared = settings
                 .stores
                 .iter()
@@ -289,10 +309,10 @@ fn open_shard(
         ));
     }
 
-    store
-        .guarded()
-        .map(|_| store.clone())
-        .ok_or_else(|| unusable("is not of PostgreSQL, one Redis server or the embedded store"))
+    if store.guarded().is_none() {
+        return Err(unusable("is not of PostgreSQL, one Redis server or the embedded store"));
+    }
+    Ok(store.clone())
 }
 
 #[cfg(test)]
