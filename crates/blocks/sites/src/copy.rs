@@ -25,6 +25,15 @@ pub(crate) const ABANDONED_AFTER: Duration = Duration::from_secs(15);
 /// The most rows of one step of a merge.
 const MERGED_AT_ONCE: usize = 128;
 
+/// The rows that one transaction of a merge takes.
+struct MergeStep {
+    /// The state of the copy for which they were chosen.
+    copy: Copying,
+    rows: Vec<Row>,
+    /// The last of `rows`; `None` if they are all that is left.
+    last: Option<Row>,
+}
+
 impl Site {
     /// The link ends with the copy, since the follower then has much to do.
     pub(crate) async fn send_copy(
@@ -34,7 +43,7 @@ impl Site {
         id: u64,
     ) -> Result<Infallible, SiteError> {
         self.note_acknowledged(peer, id, &Floor::default()).await?;
-        let moment = |tx: Tx, view: View| async move {
+        let end_of_log = |tx: Tx, view: View| async move {
             view.expect(id)?;
             if view.is_merging() {
                 return abort(SiteError::Link(format!(
@@ -45,7 +54,8 @@ impl Site {
             Ok(Floor { position: self.log_end(&tx, id).await?, vector: view.vector })
         };
 
-        let mut position = self.run(moment).await?.position;
+        // Apps write while the pages are read, so the pages are of different times.
+        let mut position = self.run(end_of_log).await?.position;
         let mut rest = Some(VERSIONS.range(&self.name));
         link.send(Body::Copy(true)).await?;
         while let Some(range) = &rest {
@@ -67,7 +77,8 @@ impl Site {
             link.send(Body::Versions(sent)).await?;
         }
 
-        let end = self.run(moment).await?;
+        // Replaying the log since the first page brings all of them to the same time.
+        let end = self.run(end_of_log).await?;
         let mut has_more = !Bug::CopyWithoutReplay.is_planted();
         while has_more {
             let span = (position, Some(end.position.stamp()));
@@ -85,6 +96,7 @@ impl Site {
         }
 
         link.send(Body::Copied(end)).await?;
+        // The follower ends the link once it has merged the copy.
         loop {
             link.receive().await?;
         }
@@ -100,11 +112,12 @@ impl Site {
         self.run(|tx, view| async move {
             let now = self.space.now();
             let mut state = view.state;
-            let is_running = |copy: &&Copying| {
-                copy.merging.is_some()
-                    || copy.peer != peer && now.since(Wall(copy.at_ms)) < ABANDONED_AFTER
-            };
-            if let Some(other) = state.copy.as_ref().filter(is_running) {
+
+            // A merge may have changed rows, and must be finished. A copy that is only staged can be given up.
+            if let Some(other) = &state.copy
+                && (other.merging.is_some()
+                    || other.peer != peer && now.since(Wall(other.at_ms)) < ABANDONED_AFTER)
+            {
                 return abort(SiteError::Link(format!(
                     "this site is catching up with {}",
                     other.peer
@@ -117,12 +130,14 @@ impl Site {
             self.store(&tx, &state).await
         })
         .await?;
+
         tracing::info!(
             store = self.settings.store,
             peer,
             "the log of a site does not reach back far enough; copying its data"
         );
         link.send(Body::Copy(true)).await?;
+        // What the peer has sent before it saw the request is no part of the copy.
         while !matches!(link.receive().await?, Body::Copy(_)) {}
 
         loop {
@@ -140,12 +155,12 @@ impl Site {
         view.expect(id)?;
         let mut state = view.state;
         let now = self.space.now();
-        let Some(copy) =
-            state.copy.as_mut().filter(|copy| copy.token == token && copy.merging.is_none())
-        else {
-            return abort(SiteError::link("another copy has begun"));
+        let copy = match &mut state.copy {
+            Some(copy) if copy.token == token && copy.merging.is_none() => copy,
+            _ => return abort(SiteError::link("another copy has begun")),
         };
         copy.at_ms = now.0;
+
         match body {
             Body::Versions(Versions { rows, versions }) => {
                 for (row, version) in rows.iter().zip(versions) {
@@ -155,22 +170,19 @@ impl Site {
                 }
             }
             Body::Entries(batch) => {
+                // An entry touches only the versions of its own site, and of the sites that it replaces.
                 let changes = || batch.entries.iter().flat_map(|entry| &entry.changes);
                 let replaced =
                     changes().flat_map(|change| change.replaced.revisions.keys().copied());
                 let origins =
                     replaced.chain(batch.entries.iter().map(|entry| entry.origin.id)).collect();
-                let mut rows = self
-                    .rows(
-                        &tx,
-                        &STAGED,
-                        changes().map(|change| change.row.clone()).collect(),
-                        &origins,
-                    )
-                    .await?;
+
+                let changed = changes().map(|change| change.row.clone()).collect();
+                let mut rows = self.rows(&tx, &STAGED, changed, &origins).await?;
                 batch.entries.iter().for_each(|entry| rows.apply(entry));
                 rows.write(&tx, None).await?;
             }
+            // The peer has writes of this site that this site does not know of.
             Body::Copied(end) if end.vector.get(id) > view.vector.get(id) => {
                 return abort(rolled_back(&self.settings.site));
             }
@@ -196,9 +208,10 @@ impl Site {
     pub(crate) async fn merge(&self) -> Result<(), SiteError> {
         loop {
             // In a transaction of its own, since a scan conflicts with every write in its range.
-            let next_rows = self.run(|tx, view| async move {
-                let Some(copy) = view.state.copy.filter(|copy| copy.merging.is_some()) else {
-                    return Ok(None);
+            let next_step = self.run(|tx, view| async move {
+                let copy = match view.state.copy {
+                    Some(copy) if copy.merging.is_some() => copy,
+                    _ => return Ok(None),
                 };
 
                 let mut rows = Vec::new();
@@ -209,24 +222,22 @@ impl Site {
                     last = last.into_iter().chain(page.next).min();
                     rows.extend(page.rows);
                 }
+
+                // The step ends where the shorter page does, since the rows behind that are known of one table only.
                 rows.retain(|row| last.as_ref().is_none_or(|last| row <= last));
                 rows.sort();
                 rows.dedup();
-                Ok(Some((copy, rows, last)))
+                Ok(Some(MergeStep { copy, rows, last }))
             });
-            let Some((copy, rows, last)) = &next_rows.await? else { return Ok(()) };
-            self.run(|tx, view| self.merge_rows(tx, view, copy, (rows, last.as_ref()))).await?;
+
+            let Some(step) = &next_step.await? else { return Ok(()) };
+            self.run(|tx, view| self.merge_rows(tx, view, step)).await?;
         }
     }
 
-    /// `last` is the last of `rows`; `None` if they are all that is left.
-    async fn merge_rows(
-        &self,
-        tx: Tx,
-        view: View,
-        copy: &Copying,
-        (rows, last): (&[Row], Option<&Row>),
-    ) -> Step<()> {
+    async fn merge_rows(&self, tx: Tx, view: View, step: &MergeStep) -> Step<()> {
+        let MergeStep { copy, rows, last } = step;
+        // Another merger may have taken this step meanwhile.
         if view.state.copy.as_ref() != Some(copy) {
             return Ok(());
         }
@@ -237,6 +248,7 @@ impl Site {
         let staged = self.rows(&tx, &STAGED, rows.iter().cloned().collect(), origins).await?;
         let mut local = self.rows(&tx, &VERSIONS, rows.iter().cloned().collect(), origins).await?;
         for row in rows {
+            // A version that the peer has seen, and no longer has, was replaced or deleted there.
             let is_staged =
                 |version: &Stored| staged.of(row).any(|other| other.origin == version.origin);
             let replaced = local.of(row).filter(|version| {
@@ -247,21 +259,23 @@ impl Site {
                 local.remove(row, id);
             }
 
+            // Likewise, one that this site has seen must not come back.
             let is_known = local.of(row).next().is_some();
             let new: Vec<_> =
                 staged.of(row).filter(|version| !view.vector.covers(&version.origin)).collect();
-            new.iter().for_each(|version| {
-                local.insert(row, version.origin.clone(), version.content.clone())
-            });
+            for version in &new {
+                local.insert(row, version.origin.clone(), version.content.clone());
+            }
             if is_known && !new.is_empty() {
-                local.check(row);
+                local.note_conflict(row);
             }
         }
         local.write(&tx, Some(view.id)).await?;
 
         let mut state = view.state;
-        state.conflicts += local.report(&tx);
-        state.copy = last.map(|last| Copying { merged: Some(last.clone()), ..copy.clone() });
+        state.conflicts += local.write_conflicts(&tx);
+        state.copy =
+            last.as_ref().map(|last| Copying { merged: Some(last.clone()), ..copy.clone() });
         if last.is_none() {
             state.applied.join(&theirs.vector);
             state.applied.revisions.remove(&view.id);

@@ -161,7 +161,7 @@ impl Site {
                 self.append(&tx, entry.clone());
             }
             rows.write(&tx, Some(id)).await?;
-            state.conflicts += rows.report(&tx);
+            state.conflicts += rows.write_conflicts(&tx);
         }
 
         if jump.is_none() {
@@ -189,11 +189,11 @@ impl Site {
                     .of(row)
                     .any(|version| version.origin.id == view.id && version.origin.revision > seen)
                 {
-                    versions.check(row);
+                    versions.note_conflict(row);
                 }
             }
 
-            match versions.report(&tx) {
+            match versions.write_conflicts(&tx) {
                 0 => Ok(()),
                 count => {
                     self.store(

@@ -16,9 +16,9 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a connection is made again, or a port is tried again.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// After this silence an end sends an empty message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// After this silence of the other end, the connection is given up.
@@ -29,6 +29,8 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const CONNECTIONS_MAX: usize = 256;
 /// How many messages wait in each direction.
 const QUEUED_MAX: usize = 8;
+/// The size of the length before each message.
+const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// How a site reaches its peers, and they reach it.
 #[derive(Debug)]
@@ -51,7 +53,7 @@ fn explained(error: &io::Error) -> String {
     }
 }
 
-fn share(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind_shared(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(true)?;
@@ -64,36 +66,43 @@ fn share(address: SocketAddr) -> io::Result<TcpListener> {
 struct LinkTarget<'a> {
     peer: &'a String,
     address: &'a String,
-    /// Whether this site follows the peer over it, rather than serves it.
-    follows: bool,
+    role: Role,
+}
+
+/// What this site does over a link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It reads the log of the peer.
+    Follow,
+    /// It sends its own log.
+    Serve,
 }
 
 impl Network {
     /// Answers peers. The runtimes of one host share the port, so a peer that connects again gets past one that is frozen.
     pub(crate) async fn listen(&self, site: &Site) -> Infallible {
-        let (Some(address), world, mut is_logged) = (self.listen, site.world(), false) else {
-            return std::future::pending().await;
-        };
+        let Some(address) = self.listen else { return std::future::pending().await };
+        let world = site.world();
+
+        let mut is_logged = false;
         let listener = loop {
-            match share(address) {
+            match bind_shared(address) {
                 Ok(listener) => break listener,
-                Err(_) if std::mem::replace(&mut is_logged, true) => {}
+                Err(_) if is_logged => {}
                 Err(error) => {
+                    is_logged = true;
                     tracing::warn!(store = site.settings.store, %address, %error, "other sites cannot connect to this one")
                 }
             }
-            world.sleep(RETRY).await;
+            world.sleep(RETRY_DELAY).await;
         };
 
         let answer = async |socket: TcpStream| {
             socket.set_nodelay(true).ok()?;
             let accepting = TlsAcceptor::from(Arc::clone(&self.server)).accept(socket);
-            let stream =
-                within(world, Deadline::after(world, HANDSHAKE_WITHIN), Box::pin(accepting))
-                    .await
-                    .ok()?
-                    .ok()?;
-            Some(over(stream, world, |link| site.answer(link)).await)
+            let due = Deadline::after(world, HANDSHAKE_TIMEOUT);
+            let stream = within(world, due, Box::pin(accepting)).await.ok()?.ok()?;
+            Some(run_link(stream, world, |link| site.answer(link)).await)
         };
 
         let mut open = FuturesUnordered::new();
@@ -103,7 +112,7 @@ impl Network {
                 Some(_) = open.next() => {}
                 accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
                     Ok((socket, _)) => open.push(Box::pin(answer(socket))),
-                    Err(_) => world.sleep(RETRY / 10).await,
+                    Err(_) => world.sleep(RETRY_DELAY / 10).await,
                 },
             }
         }
@@ -112,7 +121,7 @@ impl Network {
     /// Follows each peer that has an address, and serves it unless it has connected for that itself.
     pub(crate) async fn connect(&self, site: &Site) -> Infallible {
         let links = self.addresses.iter().flat_map(|(peer, address)| {
-            [true, false].map(|follows| LinkTarget { peer, address, follows })
+            [Role::Follow, Role::Serve].map(|role| LinkTarget { peer, address, role })
         });
         let links: Vec<_> = links.collect();
         join_all((0..links.len()).map(|at| Box::pin(self.keep_link(site, links[at])))).await;
@@ -122,25 +131,25 @@ impl Network {
     async fn keep_link(
         &self,
         site: &Site,
-        LinkTarget { peer, address, follows }: LinkTarget<'_>,
+        LinkTarget { peer, address, role }: LinkTarget<'_>,
     ) -> Infallible {
         let world = site.world();
-        let mut logged = None;
+        let follows = role == Role::Follow;
+        let mut logged_reason = None;
+
         // What this link has brought about itself does not count.
         let is_served = async |since: Wall| {
             let acknowledged = site
                 .run(|tx, _| async move { tx.peek(&ACKNOWLEDGED, &site.and(peer.clone())).await })
                 .await;
-            acknowledged.is_ok_and(|acknowledged| {
-                acknowledged
-                    .map(|acknowledgement| Wall(acknowledgement.at_ms))
-                    .is_some_and(|at| at > since && site.space.now().since(at) < SERVED_WITHIN)
-            })
+            let Ok(Some(acknowledgement)) = acknowledged else { return false };
+            let at = Wall(acknowledgement.at_ms);
+            at > since && site.space.now().since(at) < SERVED_WITHIN
         };
 
-        let mut ended = site.space.now();
+        let mut ended_at = site.space.now();
         loop {
-            if !follows && is_served(ended).await {
+            if !follows && is_served(ended_at).await {
                 world.sleep(KEEP_ALIVE_INTERVAL).await;
                 continue;
             }
@@ -148,31 +157,32 @@ impl Network {
             let connecting = async {
                 let socket = TcpStream::connect(&**address).await?;
                 socket.set_nodelay(true)?;
-                TlsConnector::from(Arc::clone(&self.client.0))
-                    .connect(self.client.1.clone(), socket)
-                    .await
+                let (config, server_name) = &self.client;
+                TlsConnector::from(Arc::clone(config)).connect(server_name.clone(), socket).await
             };
 
             let connected =
-                within(world, Deadline::after(world, HANDSHAKE_WITHIN), Box::pin(connecting)).await;
+                within(world, Deadline::after(world, HANDSHAKE_TIMEOUT), Box::pin(connecting))
+                    .await;
             let why = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(stream) => {
                     let using = async |link| {
                         // The peer may be about to connect by itself.
-                        world.sleep(if follows { Duration::ZERO } else { 2 * RETRY }).await;
-                        if !follows && is_served(ended).await {
+                        world.sleep(if follows { Duration::ZERO } else { 2 * RETRY_DELAY }).await;
+                        if !follows && is_served(ended_at).await {
                             return SiteError::link("it has connected by itself");
                         }
                         site.call(link, peer, follows).await
                     };
-                    Box::pin(over(stream, world, using)).await
+                    Box::pin(run_link(stream, world, using)).await
                 }
                 Err(error) => format!("{address} cannot be reached: {}", explained(&error)),
             };
-            ended = site.space.now();
+
+            ended_at = site.space.now();
             if follows {
                 site.note_failure(peer, &why).await;
-                if logged.replace(why.clone()).as_ref() != Some(&why) {
+                if logged_reason.replace(why.clone()).as_ref() != Some(&why) {
                     tracing::info!(
                         store = site.settings.store,
                         peer,
@@ -181,13 +191,13 @@ impl Network {
                     );
                 }
             }
-            world.sleep(RETRY).await;
+            world.sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// Runs one end of a link over `stream`, and returns why it has ended.
-async fn over<F: Future<Output = SiteError>>(
+async fn run_link<F: Future<Output = SiteError>>(
     stream: impl AsyncRead + AsyncWrite,
     world: &dyn World,
     using: impl FnOnce(Link) -> F,
@@ -198,12 +208,13 @@ async fn over<F: Future<Output = SiteError>>(
     let mut using = Box::pin(using(Link { outgoing, incoming }));
     let mut writing = pin!(write(writer, unsent, world));
     let mut has_peer_ended = false;
-    let reading = tokio::select! {
+
+    let broken = tokio::select! {
         biased;
         error = &mut using => {
             drop(using);
             // Its last message says why.
-            drop(within(world, Deadline::after(world, RETRY), writing).await);
+            drop(within(world, Deadline::after(world, RETRY_DELAY), writing).await);
             return error.to_string();
         }
         Err(error) = read(reader, received, &mut has_peer_ended, world) => error,
@@ -211,9 +222,9 @@ async fn over<F: Future<Output = SiteError>>(
     };
 
     // What has arrived may say why.
-    match within(world, Deadline::after(world, RETRY), using).await {
+    match within(world, Deadline::after(world, RETRY_DELAY), using).await {
         Ok(SiteError::Link(why)) if has_peer_ended => why,
-        _ => explained(&reading),
+        _ => explained(&broken),
     }
 }
 
@@ -231,24 +242,23 @@ async fn read(
             Some(length) if length > MESSAGE_BYTES_MAX => {
                 return Err(io::Error::other("it has sent a message that is too large"));
             }
-            Some(length) if buffer.len() >= 4 + length => {
-                buffer.advance(4);
+            Some(length) if buffer.len() >= LENGTH_BYTES + length => {
+                buffer.advance(LENGTH_BYTES);
                 let message =
                     Message::decode(buffer.split_to(length).freeze()).map_err(io::Error::other)?;
                 *has_peer_ended |= message.is_end();
+                // An empty message only shows that the other end is there.
                 if length > 0 {
                     drop(received.send(message).await);
                 }
             }
             _ => {
                 buffer.reserve(16 << 10);
-                let count = within(
-                    world,
-                    Deadline::after(world, IDLE_TIMEOUT),
-                    reader.read_buf(&mut buffer),
-                )
-                .await;
-                if count.map_err(|_| io::Error::other("it has fallen silent"))?? == 0 {
+                let due = Deadline::after(world, IDLE_TIMEOUT);
+                let Ok(count) = within(world, due, reader.read_buf(&mut buffer)).await else {
+                    return Err(io::Error::other("it has fallen silent"));
+                };
+                if count? == 0 {
                     return Err(io::ErrorKind::UnexpectedEof.into());
                 }
             }
@@ -262,13 +272,17 @@ async fn write(
     world: &dyn World,
 ) -> io::Result<()> {
     let mut writer = pin!(writer);
-    while let Some(message) =
-        within(world, Deadline::after(world, KEEP_ALIVE_INTERVAL), unsent.recv())
-            .await
-            .unwrap_or(Some(Message::default()))
-    {
-        let mut frame =
-            u32::try_from(message.encoded_len()).map_err(io::Error::other)?.to_be_bytes().to_vec();
+    loop {
+        let due = Deadline::after(world, KEEP_ALIVE_INTERVAL);
+        let message = match within(world, due, unsent.recv()).await {
+            Ok(Some(message)) => message,
+            Ok(None) => break,
+            // Without a keep-alive, the other end would take a quiet link for a dead one.
+            Err(_) => Message::default(),
+        };
+
+        let length = u32::try_from(message.encoded_len()).map_err(io::Error::other)?;
+        let mut frame = length.to_be_bytes().to_vec();
         message.encode(&mut frame).map_err(io::Error::other)?;
         writer.write_all(&frame).await?;
         writer.flush().await?;

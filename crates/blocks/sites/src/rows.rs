@@ -82,7 +82,9 @@ pub(crate) struct Rows<'a> {
     site: &'a Site,
     table: &'static Versions,
     versions: BTreeMap<Row, BTreeMap<u64, Stored>>,
+    /// The versions to write or delete, by row and site id.
     changed: BTreeSet<(Row, u64)>,
+    /// Those that the changes have brought about, and that are not stored yet.
     conflicts: Vec<Conflict>,
 }
 
@@ -104,6 +106,8 @@ impl Site {
             .flat_map(|row| origins.iter().map(move |id| self.key(table, row, *id)))
             .collect();
         let mut values = try_join_all(keys.iter().map(|key| tx.peek_raw(key))).await?.into_iter();
+
+        // The values are in the order of the keys: one for each origin, row after row.
         let mut by_row = BTreeMap::new();
         for row in rows {
             let mut versions = BTreeMap::new();
@@ -140,6 +144,8 @@ impl Site {
             let (_, kind, key, member, _) = table.decode_key(&entry.key)?;
             rows.push(Row { kind: kind.into(), key, member });
         }
+
+        // A row has an entry for each of its versions.
         rows.dedup();
         let has_more = page.more || rows.len() > limit;
         rows.truncate(limit);
@@ -162,10 +168,10 @@ impl Site {
 
     /// The value of a version as the app has written it, if this site has its key.
     pub(crate) fn plain(&self, version: &Stored) -> Bytes {
-        self.settings
-            .encryption
-            .decrypt(item(version, String::new()))
-            .map_or_else(|_| version.content.data.clone(), |decrypted| decrypted.data)
+        match self.settings.encryption.decrypt(item(version, String::new())) {
+            Ok(decrypted) => decrypted.data,
+            Err(_) => version.content.data.clone(),
+        }
     }
 
     /// `versions` without those whose value an earlier one has.
@@ -194,12 +200,10 @@ impl Site {
     /// # Errors
     /// When the key space fails.
     pub async fn versions(&self, row: &Row) -> Result<Vec<Version>, crate::SiteError> {
-        let versions = self
-            .run(|tx, view| self.read(tx, view, std::slice::from_ref(row)))
-            .await?
-            .0
-            .pop()
-            .unwrap_or_default();
+        let (mut by_row, _) =
+            self.run(|tx, view| self.read(tx, view, std::slice::from_ref(row))).await?;
+        let versions = by_row.pop().unwrap_or_default();
+
         let version = |stored: &Stored| Version {
             dot: dot(stored),
             site: stored.origin.site.clone(),
@@ -209,7 +213,10 @@ impl Site {
     }
 }
 
-fn dot(version: &Stored) -> (u64, u64) {
+/// What identifies a write, as in [`Version::dot`].
+type Dot = (u64, u64);
+
+fn dot(version: &Stored) -> Dot {
     (version.origin.id, version.origin.revision)
 }
 
@@ -241,9 +248,9 @@ impl Rows<'_> {
         self.versions.entry(row.clone()).or_default().insert(origin.id, Stored { origin, content });
     }
 
-    /// Reports a conflict if the row has different values now.
-    pub(crate) fn check(&mut self, row: &Row) {
-        if self.of(row).nth(1).is_none()
+    /// Notes a conflict if the row has different values now, for [`Rows::write_conflicts`].
+    pub(crate) fn note_conflict(&mut self, row: &Row) {
+        if !self.has_several_versions(row)
             || row.is_counter()
             || ![Row::STATE, Row::MAP].contains(&row.kind())
         {
@@ -252,10 +259,11 @@ impl Rows<'_> {
 
         let mut versions = self.site.distinct(self.live(row));
         if versions.len() > 1 {
-            versions
-                .iter_mut()
-                .filter(|version| version.content.data.len() > REPORTED_BYTES_MAX)
-                .for_each(|version| version.content = Content::default());
+            for version in &mut versions {
+                if version.content.data.len() > REPORTED_BYTES_MAX {
+                    version.content = Content::default();
+                }
+            }
             self.conflicts.push(Conflict {
                 row: row.clone(),
                 versions,
@@ -264,15 +272,25 @@ impl Rows<'_> {
         }
     }
 
-    fn losers(&self, row: &Row) -> BTreeSet<(u64, u64)> {
-        let versions = self.of(row).nth(1).map(|_| self.site.distinct(self.live(row)));
-        versions.iter().flatten().skip(1).map(dot).collect()
+    fn has_several_versions(&self, row: &Row) -> bool {
+        self.of(row).nth(1).is_some()
+    }
+
+    /// The versions whose value differs from that of the latest, one for each value.
+    fn losers(&self, row: &Row) -> BTreeSet<Dot> {
+        // Most rows have one version, and are spared the copying.
+        if !self.has_several_versions(row) {
+            return BTreeSet::new();
+        }
+        self.site.distinct(self.live(row)).iter().skip(1).map(dot).collect()
     }
 
     /// Applies a write of another site. Its rows have been read.
     pub(crate) fn apply(&mut self, Entry { origin, changes, .. }: &Entry) {
         for change in changes {
-            let lost = self.losers(&change.row);
+            let losers_before = self.losers(&change.row);
+
+            // A write replaces the versions that it has seen, and the one of its own site.
             let replaced = self
                 .of(&change.row)
                 .filter(|version| change.replaced.covers(&version.origin))
@@ -294,10 +312,11 @@ impl Rows<'_> {
                     })
             };
 
-            if self.conflicts.extract_if(.., is_outdated).count() > 0
-                || change.content.is_some() && !self.losers(&change.row).is_subset(&lost)
+            let had_outdated = self.conflicts.extract_if(.., is_outdated).count() > 0;
+            if had_outdated
+                || change.content.is_some() && !self.losers(&change.row).is_subset(&losers_before)
             {
-                self.check(&change.row);
+                self.note_conflict(&change.row);
             }
         }
     }
@@ -306,6 +325,7 @@ impl Rows<'_> {
     pub(crate) async fn write(&self, tx: &Tx, own_id: Option<u64>) -> Step<()> {
         for (row, id) in &self.changed {
             let key = self.site.key(self.table, row, *id);
+            // Unlike the read in `Site::rows`, this one is a condition of the commit.
             if Some(*id) == own_id {
                 tx.get_raw(&key).await?;
             }
@@ -322,7 +342,7 @@ impl Rows<'_> {
     }
 
     /// Adds the conflicts to the transaction, and returns their number.
-    pub(crate) fn report(&self, tx: &Tx) -> u64 {
+    pub(crate) fn write_conflicts(&self, tx: &Tx) -> u64 {
         let prefix = CONFLICTS.start_with(&self.site.name);
         let expires_at =
             Some(self.site.space.now().plus(self.site.settings.keep_log.max(CONFLICTS_KEPT)));
