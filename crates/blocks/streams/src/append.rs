@@ -2,7 +2,7 @@
 //! takes effect if the head is unchanged. That commit may be another block's.
 
 use crate::{
-    stream::{Stream, StreamError, check_name},
+    stream::{StoredHead, Stream, StreamError, check_name},
     tables::{BATCHES, Batch, HEADS, Head, IDS, KnownId},
 };
 use bytes::Bytes;
@@ -80,8 +80,25 @@ pub struct Append {
     pub unchanged: (Bytes, Option<u64>),
     /// The CloudEvents. They may be completed before [`Append::writes`].
     pub messages: Vec<NewMessage>,
+    /// The number of its events. [`Append::writes`] takes `messages` away.
     count: u16,
-    others: Vec<Write>,
+    /// What its commit has besides the events, the head and the index: the rows of ids, and the writes of a deletion.
+    other_writes: Vec<Write>,
+}
+
+/// The row by which an append with an idempotency key is recognised.
+struct IdempotencyRow {
+    key: Bytes,
+    /// That of all its events.
+    fingerprint: Bytes,
+}
+
+/// An event of a request that has an id.
+struct IdentifiedEvent<'a> {
+    /// Its place among all events of the request.
+    offset: u64,
+    id: &'a str,
+    event: &'a NewEvent<'a>,
 }
 
 #[derive(Serialize)]
@@ -154,19 +171,14 @@ impl Stream {
         events.iter().try_for_each(NewEvent::check)?;
 
         let view = self.view().await?;
-        let (head, revision) = self.head(&*view).await?;
+        let StoredHead { head, revision } = self.head(&*view).await?;
         if head.is_deleted {
             return Err(StreamError::Deleted);
         }
 
-        let keyed = key.map(|key| {
-            // No id of an event has a control character.
-            let id =
-                digest([key]).iter().fold("\n".to_owned(), |id, byte| format!("{id}{byte:02x}"));
-            let parts: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
-            (IDS.key(&self.and(id)), digest([&*parts]))
-        });
-        if let Some((key, fingerprint)) = &keyed
+        // Repeats are looked for before the version is compared, since the first attempt has raised it.
+        let idempotency_row = key.map(|key| self.idempotency_row(key, events));
+        if let Some(IdempotencyRow { key, fingerprint }) = &idempotency_row
             && let Some(row) = view.get(key).await?
         {
             let KnownId { version, fingerprint: first } = IDS.decode(row.bytes)?;
@@ -184,13 +196,22 @@ impl Stream {
             return Err(StreamError::Version(head.version));
         }
 
-        let mut append = self.after((head, revision), events);
-        append.others.extend(keyed.map(|(key, fingerprint)| Write::Put {
-            key,
-            value: KnownId { version: append.head.version, fingerprint }.encode_record(),
-            expires_at: None,
+        let mut append = self.append_after(StoredHead { head, revision }, events);
+        append.other_writes.extend(idempotency_row.map(|IdempotencyRow { key, fingerprint }| {
+            Write::Put {
+                key,
+                value: KnownId { version: append.head.version, fingerprint }.encode_record(),
+                expires_at: None,
+            }
         }));
         Ok(Prepared::New(append))
+    }
+
+    fn idempotency_row(&self, key: &[u8], events: &[NewEvent<'_>]) -> IdempotencyRow {
+        // No id of an event has a control character, so both can be in one table.
+        let id = digest([key]).iter().fold("\n".to_owned(), |id, byte| format!("{id}{byte:02x}"));
+        let parts: Vec<_> = events.iter().flat_map(NewEvent::fingerprint).collect();
+        IdempotencyRow { key: IDS.key(&self.key_with(id)), fingerprint: digest([&*parts]) }
     }
 
     /// The earlier append that `events` repeat, if the stream has one of their ids.
@@ -199,37 +220,41 @@ impl Stream {
         view: &dyn Snapshot,
         events: &[NewEvent<'_>],
     ) -> Result<Option<Appended>, StreamError> {
-        let named: Vec<_> = (0..)
-            .zip(events)
-            .filter_map(|(at, event)| Some((at, event.id.clone()?, event)))
-            .collect();
-        let keys: Vec<_> = named.iter().map(|(_, id, _)| IDS.key(&self.and(id.clone()))).collect();
+        let mut identified = Vec::new();
+        for (offset, event) in (0..).zip(events) {
+            if let Some(id) = &event.id {
+                identified.push(IdentifiedEvent { offset, id, event });
+            }
+        }
+
+        let keys: Vec<_> =
+            identified.iter().map(|new| IDS.key(&self.key_with(new.id.to_owned()))).collect();
         let rows = if keys.is_empty() { Vec::new() } else { view.get_many(&keys).await? };
         let known_ids = rows
             .into_iter()
             .map(|row| row.map(|value| IDS.decode(value.bytes)).transpose())
             .collect::<Result<Vec<_>, _>>()?;
-        let Some((id, known_id)) = named
+        let first_known = identified
             .iter()
             .zip(&known_ids)
-            .find_map(|((_, id, _), known_id)| Some((id, known_id.as_ref()?)))
-        else {
-            return Ok(None);
-        };
+            .find_map(|(new, known_id)| Some((new.id, known_id.as_ref()?)));
+        let Some((id, known_id)) = first_known else { return Ok(None) };
 
+        // A repeat has as many events as that append, and each one with an id is the same event at the same place.
         let span = self.span(view, known_id.version).await?;
-        let duplicate = || StreamError::DuplicateId(id.clone(), known_id.version);
+        let duplicate = || StreamError::DuplicateId(id.to_owned(), known_id.version);
         if span.last + 1 - span.first != events.len() as u64 {
             return Err(duplicate());
         }
 
-        let stamps: Vec<_> = named.iter().map(|(at, ..)| span.stamp(span.first + at)).collect();
+        let stamps: Vec<_> =
+            identified.iter().map(|new| span.stamp(span.first + new.offset)).collect();
         let stored = self.broker.read_kept(view, self.topic(), &stamps).await?;
-        for (((at, _, event), known_id), stored) in named.iter().zip(&known_ids).zip(stored) {
+        for ((new, known_id), stored) in identified.iter().zip(&known_ids).zip(stored) {
             let stored = Envelope::parse(&stored.data)
                 .map_err(|why| StoreFault::Damaged(why.to_string()))?;
-            if known_id.as_ref().is_none_or(|known_id| known_id.version != span.first + at)
-                || fingerprint(&stored.event_type(), stored.raw("data")) != event.fingerprint()
+            if known_id.as_ref().is_none_or(|known_id| known_id.version != span.first + new.offset)
+                || fingerprint(&stored.event_type(), stored.raw("data")) != new.event.fingerprint()
             {
                 return Err(duplicate());
             }
@@ -238,21 +263,23 @@ impl Stream {
     }
 
     /// The append of `events` after this head.
-    pub(crate) fn after(
+    pub(crate) fn append_after(
         &self,
-        (head, revision): (Head, Option<u64>),
+        StoredHead { head, revision }: StoredHead,
         events: &[NewEvent<'_>],
     ) -> Append {
+        // The times of a stream do not go back, even if the clock does.
         let time_ms = head.time_ms.max(self.broker.space().now().0);
         let time = rfc3339(Wall(time_ms));
+
         let mut messages = Vec::new();
-        let mut others = Vec::new();
+        let mut other_writes = Vec::new();
         for (version, event) in (head.version + 1..).zip(events) {
             let cloud_event = CloudEvent {
                 specversion: "1.0",
                 id: event.id.as_deref(),
                 r#type: &event.kind,
-                subject: &self.names.2,
+                subject: self.name(),
                 streamversion: version,
                 time: &time,
                 datacontenttype: names::JSON,
@@ -272,8 +299,8 @@ impl Stream {
                 content_type: envelope::CONTENT_TYPE.to_owned(),
                 ..NewMessage::default()
             });
-            others.extend(event.id.clone().map(|id| Write::Put {
-                key: IDS.key(&self.and(id)),
+            other_writes.extend(event.id.clone().map(|id| Write::Put {
+                key: IDS.key(&self.key_with(id)),
                 value: KnownId { version, fingerprint: Bytes::new() }.encode_record(),
                 expires_at: None,
             }));
@@ -287,7 +314,7 @@ impl Stream {
             unchanged: (HEADS.key(&self.names), revision),
             messages,
             count,
-            others,
+            other_writes,
         }
     }
 }
@@ -296,7 +323,7 @@ impl Append {
     /// Makes it the last append of its stream, whose commit also has `writes`.
     pub(crate) fn deleting(&mut self, writes: impl IntoIterator<Item = Write>) {
         self.head.is_deleted = true;
-        self.others.extend(writes);
+        self.other_writes.extend(writes);
     }
 
     /// Takes its writes. No stamped write may come before them in their commit.
@@ -305,21 +332,26 @@ impl Append {
     /// If the events are too large.
     pub fn writes(&mut self) -> Result<Vec<Write>, StreamError> {
         let Self { stream, head, unchanged: (key, revision), messages, .. } = self;
-        let name = if Bug::StreamsWithoutOrder.is_planted() { "" } else { &stream.names.2 };
+
+        // With the name of the stream as their key, its events are delivered in order.
+        let name = if Bug::StreamsWithoutOrder.is_planted() { "" } else { stream.name() };
         let keyed = |message| NewMessage { key: name.to_owned(), ..message };
         let messages = std::mem::take(messages).into_iter().map(keyed).collect();
+
+        let is_new_stream = revision.is_none();
         let mut writes = stream
             .broker
-            .plan_kept(stream.topic(), messages, revision.is_none())
+            .plan_kept(stream.topic(), messages, is_new_stream)
             .map_err(StreamError::Publish)?;
+
         writes.push(Write::Put { key: key.clone(), value: head.encode_record(), expires_at: None });
         writes.push(Write::PutStamped {
-            prefix: BATCHES.start_with(&stream.and(head.version)),
+            prefix: BATCHES.start_with(&stream.key_with(head.version)),
             suffix: Bytes::new(),
             value: Batch { count: self.count.into(), time_ms: head.time_ms }.encode_record(),
             expires_at: None,
         });
-        writes.append(&mut self.others);
+        writes.append(&mut self.other_writes);
         Ok(writes)
     }
 
@@ -359,6 +391,8 @@ impl Append {
     /// # Errors
     /// When the store cannot be read.
     pub async fn is_outdated(&self) -> Result<bool, StoreFault> {
-        Ok(self.stream.head(&*self.stream.view().await?).await?.1 != self.unchanged.1)
+        let (_, prepared_at) = &self.unchanged;
+        let view = self.stream.view().await?;
+        Ok(self.stream.head(&*view).await?.revision != *prepared_at)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     append::{Appended, DELETED, NewEvent},
-    stream::{Stream, StreamError},
+    stream::{StoredHead, Stream, StreamError},
     tables::{BATCHES, IDS, SNAPSHOTS},
 };
 use outrigger_kernel::Deadline;
@@ -25,7 +25,7 @@ impl Stream {
     ) -> Result<Option<Appended>, StreamError> {
         loop {
             let view = self.view().await?;
-            let (head, revision) = self.head(&*view).await?;
+            let StoredHead { head, revision } = self.head(&*view).await?;
             if head.is_deleted && revision.is_none() {
                 return Ok(None);
             } else if head.is_deleted {
@@ -48,8 +48,8 @@ impl Stream {
             ];
 
             let metadata = attributes.map(|(name, text)| (name.to_owned(), text)).into();
-            let mut append = self.after(
-                (head, revision),
+            let mut append = self.append_after(
+                StoredHead { head, revision },
                 &[NewEvent { kind: DELETED.to_owned(), metadata, ..NewEvent::default() }],
             );
             append.deleting(
@@ -75,7 +75,7 @@ impl Stream {
             let Some(through) = spans.last().map(|span| span.last) else {
                 return Ok(self
                     .broker
-                    .erase_failed(self.topic(), &self.names.2, last.position)
+                    .erase_failed(self.topic(), self.name(), last.position)
                     .await?);
             };
 
@@ -85,7 +85,7 @@ impl Stream {
             let mut writes = self.broker.plan_erasure(self.topic(), stamps);
             let range = KeyRange::new(
                 BATCHES.start_with(&self.names),
-                BATCHES.start_with(&self.and(through + 1)),
+                BATCHES.start_with(&self.key_with(through + 1)),
             );
             writes.push(Write::DeleteRange { range });
             self.broker.space().write_making_room(writes).await?;

@@ -2,7 +2,7 @@
 
 use crate::{
     append::Appended,
-    stream::{Stream, StreamError},
+    stream::{StoredHead, Stream, StreamError},
     tables::{BATCHES, HEADS},
 };
 use outrigger_events::Handling;
@@ -23,7 +23,7 @@ impl Stream {
     /// Erases the name, if the stream is deleted and every projection has handled that.
     pub(crate) async fn forget(&self) -> Result<Forgetting, StreamError> {
         let view = self.view().await?;
-        let (head, revision) = self.head(&*view).await?;
+        let StoredHead { head, revision } = self.head(&*view).await?;
         if revision.is_none() {
             return Ok(Forgetting::Done);
         }

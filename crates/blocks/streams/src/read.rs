@@ -1,7 +1,7 @@
 //! Reading a stream, a page at a time: all of it, from a snapshot on, or as it was at a version or a time.
 
 use crate::{
-    stream::{Stream, StreamError},
+    stream::{StoredHead, Stream, StreamError},
     tables::{Head, Snapshot},
 };
 use outrigger_events::Delivery;
@@ -52,7 +52,7 @@ impl Stream {
     /// See [`StreamError`].
     pub async fn read(&self, wanted: &Wanted) -> Result<History, StreamError> {
         let view = &*self.view().await?;
-        let (head, _) = self.head(view).await?;
+        let StoredHead { head, .. } = self.head(view).await?;
         if head.is_deleted {
             return Err(StreamError::Deleted);
         }

@@ -19,7 +19,7 @@ impl Stream {
         deadline: Deadline,
     ) -> Result<(), StreamError> {
         check_schema(schema)?;
-        let key = &self.and(schema.to_owned());
+        let key = &self.key_with(schema.to_owned());
         let body = |tx: Tx| async move {
             // An append need not conflict with this. A deletion does, since it deletes the snapshots.
             let head = tx.peek(&HEADS, &self.names).await?.unwrap_or_default();
@@ -55,7 +55,7 @@ impl Stream {
         schema: &str,
     ) -> Result<Option<Snapshot>, StreamError> {
         check_schema(schema)?;
-        let found = view.get(&SNAPSHOTS.key(&self.and(schema.to_owned()))).await?;
+        let found = view.get(&SNAPSHOTS.key(&self.key_with(schema.to_owned()))).await?;
         Ok(found.map(|value| SNAPSHOTS.decode(value.bytes)).transpose()?)
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const NAME_BYTES_MAX: usize = 255;
 #[derive(Clone, Debug)]
 pub struct Stream {
     pub(crate) broker: Arc<Broker>,
-    /// Broker, topic and stream.
+    /// Broker, topic and stream: the key of its head, with which the keys of its appends, ids and snapshots begin.
     pub(crate) names: (String, String, String),
 }
 
@@ -55,12 +55,20 @@ impl<T: Into<StoreFault>> From<T> for StreamError {
     }
 }
 
+/// The head of a stream, as it was read.
+pub(crate) struct StoredHead {
+    pub(crate) head: Head,
+    /// That of its row; `None` if it has none.
+    pub(crate) revision: Option<u64>,
+}
+
 /// The events of one append.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) first: u64,
     pub(crate) last: u64,
     pub(crate) time_ms: u64,
+    /// That of its commit.
     revision: u64,
 }
 
@@ -115,26 +123,39 @@ impl Stream {
         range.start = range.start.max(key(prefix));
 
         let snapshot = broker.space().snapshot(Level::Linearizable).await?;
+        // One more than the limit shows whether more follow.
         let rows = Scan::new(&*snapshot, &HEADS, range)
             .limit(Limit { rows: limit + 1, ..Limit::NONE })
             .rows()
             .await?;
-        let mut heads: Vec<_> = rows
-            .into_iter()
-            .map(|row| (row.key.2, row.value))
-            .take_while(|(name, _)| name.starts_with(prefix))
-            .collect();
+
+        // The range goes on to the end of the topic.
+        let mut heads = Vec::new();
+        for row in rows {
+            let (.., name) = row.key;
+            if !name.starts_with(prefix) {
+                break;
+            }
+            heads.push((name, row.value));
+        }
+
         let has_more = heads.len() > limit;
         heads.truncate(limit);
         Ok((heads, has_more))
     }
 
     pub(crate) fn topic(&self) -> &str {
-        &self.names.1
+        let (_, topic, _) = &self.names;
+        topic
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        let (.., name) = &self.names;
+        name
     }
 
     /// The names of the stream, and then `last`.
-    pub(crate) fn and<T>(&self, last: T) -> (String, String, String, T) {
+    pub(crate) fn key_with<T>(&self, last: T) -> (String, String, String, T) {
         let (broker, topic, name) = self.names.clone();
         (broker, topic, name, last)
     }
@@ -143,16 +164,13 @@ impl Stream {
         Ok(self.broker.space().snapshot(Level::Linearizable).await?)
     }
 
-    /// The head, and the revision of its row if there is one. A stream whose name is erased is deleted, and has no row.
-    pub(crate) async fn head(
-        &self,
-        view: &dyn Snapshot,
-    ) -> Result<(Head, Option<u64>), StoreFault> {
+    /// A stream whose name is erased is deleted, and has no row.
+    pub(crate) async fn head(&self, view: &dyn Snapshot) -> Result<StoredHead, StoreFault> {
         let Some(value) = view.get(&HEADS.key(&self.names)).await? else {
             let is_deleted = view.get(&self.forgotten_key()).await?.is_some();
-            return Ok((Head { is_deleted, ..Head::default() }, None));
+            return Ok(StoredHead { head: Head { is_deleted, ..Head::default() }, revision: None });
         };
-        Ok((HEADS.decode(value.bytes)?, Some(value.revision)))
+        Ok(StoredHead { head: HEADS.decode(value.bytes)?, revision: Some(value.revision) })
     }
 
     /// Up to `count` appends, from that of `version` on.
@@ -162,14 +180,16 @@ impl Stream {
         version: u64,
         count: usize,
     ) -> Result<Vec<Span>, StoreFault> {
+        // An append is indexed by its last version, so the first row from `version` on is the one that has it.
         let range = KeyRange {
-            start: BATCHES.start_with(&self.and(version)),
+            start: BATCHES.start_with(&self.key_with(version)),
             ..BATCHES.range(&self.names)
         };
         let rows = Scan::new(view, &BATCHES, range)
             .limit(Limit { rows: count, ..Limit::NONE })
             .rows()
             .await?;
+
         let spans = rows.into_iter().map(|row| {
             let (.., last, stamp) = row.key;
             Span {
@@ -184,10 +204,12 @@ impl Stream {
 
     /// The append of `version`, which exists.
     pub(crate) async fn span(&self, view: &dyn Snapshot, version: u64) -> Result<Span, StoreFault> {
-        let span = self.spans(view, version, 1).await?.pop().filter(|span| span.first <= version);
-        span.ok_or_else(|| {
-            StoreFault::Damaged(format!("version {version} of the stream is not indexed"))
-        })
+        match self.spans(view, version, 1).await?.pop() {
+            Some(span) if span.first <= version => Ok(span),
+            _ => {
+                Err(StoreFault::Damaged(format!("version {version} of the stream is not indexed")))
+            }
+        }
     }
 
     pub(crate) fn forgotten_key(&self) -> Bytes {
