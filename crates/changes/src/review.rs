@@ -56,7 +56,7 @@ pub fn at_start<'a>(
         let sagas = sagas.unwrap_or_default();
         let mut facts = Facts { backlog: first.backlog, sagas, ..app.facts() };
         let if_alone = plan(&before, &first.setup, &facts);
-        let has_work = if_alone.has(&[Rule::Stranded, Rule::WorkWaits]);
+        let has_work = if_alone.has(&[Rule::Stranded, Rule::GivenUp, Rule::WorkWaits]);
         if !has_work && !if_alone.has(&[Rule::WorkUnseen, Rule::Unreachable, Rule::BrokerMissing]) {
             return if_alone;
         }

@@ -95,6 +95,38 @@ pub enum Until {
 }
 
 impl Rule {
+    /// All rules.
+    pub const ALL: &[Self] = &[
+        Self::Added,
+        Self::Removed,
+        Self::Relocated,
+        Self::WorkWaits,
+        Self::Stranded,
+        Self::GivenUp,
+        Self::UnorderedWorkStays,
+        Self::Withdrawn,
+        Self::Released,
+        Self::OfOtherApps,
+        Self::Unreachable,
+        Self::WorkUnseen,
+        Self::BrokerMissing,
+        Self::RenamedWithLocks,
+        Self::ServerSilent,
+        Self::QueueRedefined,
+        Self::SessionHeld,
+        Self::DefaultTakesOver,
+        Self::ActorsMove,
+        Self::ActorsLoseStore,
+        Self::MoveNotAllowed,
+        Self::MoveLeavesWork,
+        Self::MoveLeavesRest,
+        Self::SagaRenamed,
+        Self::SagaMayRepeat,
+        Self::SagaUnchecked,
+        Self::HalfRenamed,
+        Self::LeftOut,
+    ];
+
     /// The verdict, which is the same on every [`Occasion`].
     #[must_use]
     pub fn verdict(self) -> Verdict {

@@ -321,6 +321,7 @@ fn each_change_gets_the_verdict_of_its_row() {
 fn each_rule_has_an_example() {
     let mut covered = rules_of_rows();
     covered.extend(exceptions().into_iter().map(|(_, rule)| rule));
+    assert_eq!(Vec::from_iter(covered.iter().copied()), Rule::ALL);
     let covered: BTreeSet<_> = covered.iter().map(|rule| format!("{rule:?},")).collect();
     let source = include_str!("../rules.rs").lines();
     let variants = source.skip_while(|it| *it != "pub enum Rule {").take_while(|it| *it != "}");

@@ -1,247 +1,218 @@
-//! Random changes of an app that has work in all its queues get the same verdict at a start, at a reload and in a new pod.
+//! A random change gets the same verdict at a reload, at a start, in a new pod and from `outrigger check --plan`.
 //!
-//! The three find the work in different ways, so this runs the real blocks. Every server is down, so that no work leaves its queue.
-#![cfg(feature = "redis")]
+//! The four find their facts in different ways, so this runs the real blocks. Each [`Scenario`] is a module, and fails unless its
+//! changes reach all rules that it is responsible for.
+#![cfg(all(feature = "redis", feature = "rabbitmq"))]
 
-use super::{
-    NO_RELOAD, Pod, component,
-    queues::{Redis, spec},
-    servers::working_redis,
-    store,
-};
+mod documents;
+mod moves;
+mod parts;
+mod sagas;
+mod servers;
+mod work;
+
+use super::{Pod, TIMEOUT};
 use crate::{
-    components,
-    feed::Selection,
-    pod_resources::{self, Staged},
+    components::{self, Built},
+    feed::{DEFAULT, Selection},
+    other_runtimes::Others,
+    pod_resources::{self, Staged, start::find_siblings},
     reload::change::Change,
+    resources::Loaded,
 };
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join4};
 use outrigger_changes::{
-    Occasion, OtherRuntimes, Plan, Rule, Verdict,
+    App, Plan, Rule, Verdict,
+    ledger::Ledger,
     review::{self, Outside},
 };
-use outrigger_kernel::{BoxFuture, World};
-use outrigger_keyspace::Write;
-use outrigger_kubernetes::feed::Offer;
+use outrigger_kernel::{Deadline, World};
+use outrigger_kubernetes::feed::{Content, Item, Offer, key};
 use outrigger_server::Components;
 use outrigger_sim::SimWorld;
-use outrigger_state::api::marks;
-use serde_json::json;
-use std::{collections::BTreeSet, future::ready, sync::Arc};
+use serde_json::{Value, json};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-const SEEDS: std::ops::Range<u64> = 0..48;
-/// How many apps run at once.
-const CONCURRENCY: usize = 16;
+/// How many changes are checked at once.
+const CONCURRENCY: usize = 12;
+const STRICT: (&str, &str) = ("OUTRIGGER__RESOURCES__STRICT", "true");
 
-/// Whether the runtime that has the components before the change counts as running.
-struct Former(bool);
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Scenario {
+    Work,
+    Servers,
+    Documents,
+    Sagas,
+    Parts,
+    Moves,
+}
 
-impl OtherRuntimes for Former {
-    fn any_runs(&self) -> BoxFuture<'_, bool> {
-        Box::pin(ready(self.0))
+impl Scenario {
+    /// The one whose changes have to reach `rule`.
+    fn of(rule: Rule) -> Option<Self> {
+        Some(match rule {
+            Rule::Added
+            | Rule::Removed
+            | Rule::Relocated
+            | Rule::WorkWaits
+            | Rule::Stranded
+            | Rule::GivenUp
+            | Rule::UnorderedWorkStays
+            | Rule::Withdrawn
+            | Rule::Released
+            | Rule::BrokerMissing
+            | Rule::RenamedWithLocks => Self::Work,
+            Rule::Unreachable
+            | Rule::WorkUnseen
+            | Rule::ServerSilent
+            | Rule::ActorsMove
+            | Rule::ActorsLoseStore => Self::Servers,
+            Rule::OfOtherApps | Rule::QueueRedefined | Rule::DefaultTakesOver => Self::Documents,
+            Rule::SagaRenamed | Rule::SagaMayRepeat | Rule::SagaUnchecked => Self::Sagas,
+            Rule::HalfRenamed | Rule::LeftOut => Self::Parts,
+            Rule::MoveNotAllowed | Rule::MoveLeavesWork | Rule::MoveLeavesRest => Self::Moves,
+            // It takes a running companion. `tests/connectors/companion/process.rs` has the reload and the start.
+            Rule::SessionHeld => return None,
+        })
+    }
+
+    /// Runs `checks`, each of which returns the plans that it has compared.
+    async fn run(self, checks: impl Iterator<Item = impl Future<Output = Vec<Plan>>>) {
+        let mut checks = checks.map(Box::pin).peekable();
+        let mut outcomes = Vec::new();
+        while checks.peek().is_some() {
+            outcomes.extend(join_all(checks.by_ref().take(CONCURRENCY)).await);
+        }
+
+        let applies = |plans: &Vec<Plan>| plans.iter().all(|plan| obstacles(plan).is_empty());
+        assert!(outcomes.iter().any(applies), "no change has applied");
+        let mut missed = Rule::ALL.to_vec();
+        missed.retain(|rule| Self::of(*rule) == Some(self));
+        missed.retain(|rule| !outcomes.iter().flatten().any(|plan| has(plan, *rule)));
+        assert_eq!(missed, [], "no change has reached these rules");
     }
 }
 
-/// A broker, a store with an outbox for it, and a write-back cache of a database. The first of each choice is the one before.
-fn resources(servers: &[Redis; 2], mut choose: impl FnMut(usize) -> usize) -> Vec<Offer> {
-    let at = |name: &str, spec| component(name, &[(1, &spec)]);
-    let mut all = Vec::new();
+struct Dice(Arc<SimWorld>);
 
-    let broker = ["bus", "bus", "other-bus"][choose(3)];
-    let adopts = [("adopts", "bus")];
-    let entries = if broker != "bus" && choose(2) == 1 { &adopts[..] } else { &[] };
-    all.push(at(broker, servers[choose(2)].spec("pubsub.redis", entries)));
+impl Dice {
+    fn new(seed: u64) -> Self {
+        Self(SimWorld::new(seed))
+    }
 
-    // The outbox may go on naming a broker that is gone.
-    let to = ("outboxPublishPubsub", [broker, broker, "bus"][choose(3)]);
-    let topic = ("outboxPublishTopic", ["placed", "other"][choose(2)]);
-    let adopts = ("adopts", "embedded:orders");
-    all.extend(match choose(7) {
-        0 | 1 => Some(at("orders", spec("state.outrigger", &[to, topic]))),
-        2 => Some(at("orders", spec("state.outrigger", &[]))),
-        3 => Some(at("renamed", spec("state.outrigger", &[to, topic]))),
-        4 => Some(at("renamed", spec("state.outrigger", &[to, topic, adopts]))),
-        5 => Some(at("orders", servers[0].spec("state.redis", &[to, topic, adopts]))),
-        _ => None,
-    });
+    fn below(&self, count: usize) -> usize {
+        self.0.random() as usize % count
+    }
 
-    let database = ["db", "db", "other-db"][choose(3)];
-    all.push(match choose(4) {
-        0 | 1 => at(database, servers[0].spec("state.redis", &[])),
-        2 => at(database, servers[1].spec("state.redis", &[])),
-        _ => at(database, spec("state.outrigger", &[])),
-    });
-    let cache = [("store", database), ("writes", ["back", "through"][choose(2)])];
-    let name = [Some("cache"), Some("cache"), Some("other-cache"), None][choose(4)];
-    all.extend(name.map(|name| at(name, spec("state.cached", &cache))));
-    all
+    fn flip(&self) -> bool {
+        self.below(2) == 1
+    }
+}
+
+/// The plans for one change of a running app.
+#[derive(Debug)]
+struct Plans {
+    reload: Plan,
+    start: Plan,
+    new_pod: Plan,
+    check: Plan,
+}
+
+impl Plans {
+    /// Builds the components of `offers` in `pod`, which is registered, and plans the change to them in each way.
+    async fn of(pod: &Pod, offers: &[Offer]) -> (Components, Self) {
+        let (built, loaded) = build(pod, offers).await;
+        let wanted = built.components;
+        let node = &*pod.node;
+        let host = Arc::clone(&node.local_hosts()[0]);
+        let change = Change { node, host: &host, loaded: &loaded };
+        let as_pod = pod.app();
+        let with_files = App { is_pod: false, ..pod.app() };
+        let siblings = find_siblings(node, as_pod.name).await.unwrap();
+        let others = Others { node, app: as_pod.name };
+
+        let (reload, start, new_pod, check) = join4(
+            Box::pin(change.plan(&wanted)),
+            review::at_start(&with_files, &wanted, &others),
+            review::from_outside(&as_pod, Outside::new(&wanted, &siblings)),
+            review::from_outside(&with_files, Outside::new(&wanted, &others)),
+        )
+        .await;
+        let (reload, _) = reload.unwrap();
+        (wanted, Self { reload, start, new_pod: new_pod.unwrap(), check: check.unwrap() })
+    }
+
+    fn assert_agree(&self, seed: u64) {
+        for other in [&self.start, &self.new_pod, &self.check] {
+            assert_eq!(obstacles(other), obstacles(&self.reload), "seed {seed}: {self:#?}");
+            assert_eq!(edits(other), edits(&self.reload), "seed {seed}: {self:#?}");
+        }
+    }
+
+    fn into_vec(self) -> Vec<Plan> {
+        vec![self.reload, self.start, self.new_pod, self.check]
+    }
+}
+
+fn has(plan: &Plan, rule: Rule) -> bool {
+    plan.steps.iter().any(|step| step.rule == rule)
 }
 
 /// The rules that hold the change back, each with the queue that it is about.
 ///
-/// A silent server is left out. A start has no former server to compare it with, and a pod asks the others: see [`check_with_pods`].
+/// A silent server is left out. A start has no former server to compare it with, and a pod asks the others: see [`servers`].
 fn obstacles(plan: &Plan) -> BTreeSet<(Rule, Option<&str>)> {
     let holding = plan.steps.iter().filter(|step| step.rule.verdict() != Verdict::Apply);
     let holding = holding.filter(|step| step.rule != Rule::ServerSilent);
     holding.map(|step| (step.rule, step.backlog().map(|it| it.queue.name.as_str()))).collect()
 }
 
-/// Does what a saga does to lock a key.
-async fn lock_key(pod: &Pod, store: &str) {
-    let host = Arc::clone(&pod.node.local_hosts()[0]);
-    let (mut keys, value) = marks(&host, (store, "shop"), &["locked".to_owned()], "saga").unwrap();
-    let put = Write::Put { key: keys.remove(0), value, expires_at: None };
-    pod.node.store().unwrap().write(vec![put]).await.unwrap();
+/// The components that are added, removed or relocated.
+fn edits(plan: &Plan) -> BTreeSet<(Rule, &str)> {
+    let steps = plan.steps.iter().map(|step| (step.rule, step.subject.as_str()));
+    steps.filter(|(rule, _)| [Rule::Added, Rule::Removed, Rule::Relocated].contains(rule)).collect()
 }
 
-/// Builds the components of `offers` in `pod`, and plans its reload with them.
-async fn plan_reload(pod: &Pod, offers: &[Offer]) -> (Components, Plan) {
-    let newest = |offer: &Offer| (offer.item.key.clone(), Arc::clone(&offer.versions[0]));
-    let selection: Selection = offers.iter().map(newest).collect();
-    let node = &*pod.node;
-    let sidecar = Arc::clone(&node.sidecars()[0]);
+/// The newest version of each of `offers` that has one.
+fn newest(offers: &[Offer]) -> Selection {
+    let version =
+        |offer: &Offer| Some((offer.item.key.clone(), Arc::clone(offer.versions.first()?)));
+    offers.iter().filter_map(version).collect()
+}
+
+async fn build(pod: &Pod, offers: &[Offer]) -> (Built, Arc<Loaded>) {
+    let sidecar = Arc::clone(&pod.node.sidecars()[0]);
     let settings = sidecar.settings();
     let Staged { loaded, configuration, .. } =
-        pod_resources::read(&pod.feed, node, settings, &selection).unwrap();
-    let building = components::build(node, settings, &configuration, &loaded, None);
-    let wanted = Box::pin(building).await.unwrap().components;
-    let change = Change { node, host: sidecar.host(), loaded: &loaded };
-    let (plan, _) = Box::pin(change.plan(&wanted)).await.unwrap();
-    (wanted, plan)
+        pod_resources::read(&pod.feed, &pod.node, settings, &newest(offers)).unwrap();
+    let building = components::build(&pod.node, settings, &configuration, &loaded, None);
+    (Box::pin(building).await.unwrap(), loaded)
 }
 
-/// Returns the rules that have held the change back.
-async fn check(seed: u64) -> Vec<Rule> {
-    let folder = tempfile::tempdir().unwrap();
-    let servers = [Redis::new(), Redis::new()];
-    let mut pod = Pod::among(folder.path(), "pod", &[]);
-    let before = resources(&servers, |_| 0);
-    assert_eq!(pod.send(&Vec::from_iter(&before)).await.waits, None);
-    let save = json!({ "operation": "upsert", "request": { "key": "k", "value": 1 } });
-    pod.post("/v1.0/state/orders/transaction", json!({ "operations": [save] })).await;
-    pod.post("/v1.0/state/cache", json!([{ "key": "k", "value": 1 }])).await;
-    pod.post("/v1.0/publish/bus/later?metadata.deliverAfter=1h", json!(1)).await;
-
-    let dice = SimWorld::new(seed);
-    if dice.random().is_multiple_of(2) {
-        lock_key(&pod, ["orders", "db"][dice.random() as usize % 2]).await;
-    }
-
-    let after = resources(&servers, |count| dice.random() as usize % count);
-    let (wanted, at_reload) = plan_reload(&pod, &after).await;
-    let app = pod.app();
-    let (at_start, in_new_pod) = join(
-        review::at_start(&app, &wanted, &Former(true)),
-        review::from_outside(&app, Outside::new(&wanted, &Former(true))),
-    )
-    .await;
-    let in_new_pod = in_new_pod.unwrap();
-    for other in [&at_start, &in_new_pod] {
-        assert_eq!(obstacles(other), obstacles(&at_reload), "seed {seed}: {other:#?}");
-    }
-
-    // No reload happens without a runtime.
-    let (start_alone, pod_alone) = join(
-        review::at_start(&app, &wanted, &Former(false)),
-        review::from_outside(&app, Outside::new(&wanted, &Former(false))),
-    )
-    .await;
-    assert_eq!(obstacles(&start_alone), obstacles(&pod_alone.unwrap()), "seed {seed}");
-    obstacles(&at_reload).into_iter().chain(obstacles(&start_alone)).map(|(rule, _)| rule).collect()
-}
-
-#[tokio::test]
-async fn a_change_gets_the_same_verdict_at_a_start_at_a_reload_and_in_a_new_pod() {
-    let mut outcomes = Vec::new();
-    for seeds in Vec::from_iter(SEEDS).chunks(CONCURRENCY) {
-        outcomes.extend(join_all(seeds.iter().map(|seed| Box::pin(check(*seed)))).await);
-    }
-    assert!(outcomes.iter().any(Vec::is_empty), "no change has applied");
-    for rule in [Rule::WorkWaits, Rule::BrokerMissing, Rule::Stranded] {
-        assert!(outcomes.iter().flatten().any(|it| *it == rule), "{rule:?} has not occurred");
+/// Starts `pod` with `offers`, and waits until the store has its records.
+async fn start(pod: &mut Pod, offers: &[Offer]) {
+    let report = pod.send(&Vec::from_iter(offers)).await;
+    assert_eq!(report.waits, None);
+    let world = &*pod.node.world;
+    let deadline = Deadline::after(world, TIMEOUT);
+    let names = BTreeSet::from_iter(pod.components());
+    while !Ledger(&pod.app()).read().await.unwrap().setup.records.keys().eq(&names) {
+        assert!(!deadline.expired(world.mono()));
+        world.sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// What a change does to a store without work, to an external outbox and to the store of actors. The first of each is no change.
-#[derive(Clone, Copy, Debug)]
-struct Edits {
-    server: usize,
-    outbox: usize,
-    actors: usize,
+fn default_component(name: &str) -> Offer {
+    let item = Item { key: key(DEFAULT, name), ..Item::default() };
+    Offer { item, versions: vec![Arc::default()] }
 }
 
-/// `addresses` are those of two servers that work, and of one that is down. The databases of the outbox are down.
-fn edited_resources(edits: Edits, addresses: &[String; 3], databases: &[Redis; 2]) -> Vec<Offer> {
-    // A running pod tells versions apart by their generations.
-    let at = |name: &str, edit: usize, spec| component(name, &[(1 + i64::from(edit > 0), &spec)]);
-    let host = ("redisHost", addresses[edits.server].as_str());
-    let mut offers = vec![
-        at("bus", 0, spec("pubsub.outrigger", &[])),
-        at("plain", edits.server, spec("state.redis", &[host])),
-    ];
-
-    let outbox = [("outboxPublishPubsub", "bus"), ("outboxPublishTopic", "placed")];
-    let adopting = [outbox[0], outbox[1], ("adopts", "orders")];
-    match edits.outbox {
-        0 => offers.push(at("orders", 0, databases[0].spec("state.redis", &outbox))),
-        1 => offers.push(at("orders", 1, databases[1].spec("state.redis", &outbox))),
-        2 => offers.push(at("renamed", 1, databases[0].spec("state.redis", &adopting))),
-        _ => {}
+/// `offer` for the app `billing` alone.
+fn for_billing(mut offer: Offer) -> Offer {
+    for Content(bytes) in Arc::make_mut(&mut offer.versions[0]).files.values_mut() {
+        let mut document: Value = serde_json::from_slice(bytes).unwrap();
+        document["scopes"] = json!(["billing"]);
+        *bytes = document.to_string().into_bytes();
     }
-
-    match edits.actors {
-        0 => offers.push(at("old", 0, store("true"))),
-        1 => offers.extend([at("old", 1, store("false")), at("new", 1, store("true"))]),
-        _ => {}
-    }
-    offers
-}
-
-/// Starts a real pod beside the former one, since only that can say whether its servers respond, and let go of its outbox.
-async fn check_with_pods(edits: Edits) {
-    let folder = tempfile::tempdir().unwrap();
-    let down = Redis::new();
-    let addresses = [working_redis().await, working_redis().await, down.address()];
-    let databases = [Redis::new(), Redis::new()];
-    let before =
-        edited_resources(Edits { server: 0, outbox: 0, actors: 0 }, &addresses, &databases);
-    let former = Pod::hosting_actors(folder.path(), NO_RELOAD, &Vec::from_iter(&before)).await;
-    former.register().await;
-    former.until_queue_is_stored().await;
-
-    let after = edited_resources(edits, &addresses, &databases);
-    let (wanted, at_reload) = plan_reload(&former, &after).await;
-    let has = |plan: &Plan, rule| plan.steps.iter().any(|step| step.rule == rule);
-    assert_eq!(has(&at_reload, Rule::ServerSilent), edits.server == 2, "{edits:?}");
-    assert_eq!(has(&at_reload, Rule::ActorsMove), edits.actors == 1, "{edits:?}");
-    assert_eq!(has(&at_reload, Rule::ActorsLoseStore), edits.actors == 2, "{edits:?}");
-
-    // A start cannot look into a former outbox. It reports that where the reload has looked, and found the database down.
-    let at_start = review::at_start(&former.app(), &wanted, &Former(true)).await;
-    let mut of_start = obstacles(&at_start);
-    let is_unseen = of_start.remove(&(Rule::WorkUnseen, Some("orders")));
-    assert_eq!(is_unseen, matches!(edits.outbox, 1 | 3), "{edits:?}");
-    assert_eq!(is_unseen, has(&at_reload, Rule::Unreachable), "{edits:?}");
-    assert_eq!(of_start, obstacles(&at_reload), "{edits:?}");
-
-    let occasion = Occasion::NewPod { is_confirmed: false };
-    let expected = at_reload.admit("shop", occasion).err();
-    let waits = Pod::among(folder.path(), "new", &[]).send(&Vec::from_iter(&after)).await.waits;
-    assert_eq!(waits.is_some(), expected.is_some(), "{edits:?}: {waits:?}");
-    if let Some((reason, step)) = waits.zip(expected) {
-        assert!(reason.contains(step.failure(occasion).what()), "{edits:?}: {reason}");
-    }
-}
-
-#[tokio::test]
-async fn so_does_a_change_of_a_server_of_an_external_outbox_or_of_the_store_of_actors() {
-    for server in 0..3 {
-        let mut checks = Vec::new();
-        for outbox in 0..4 {
-            for actors in 0..3 {
-                checks.push(Box::pin(check_with_pods(Edits { server, outbox, actors })));
-            }
-        }
-        join_all(checks).await;
-    }
+    offer
 }
