@@ -29,7 +29,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// trackSources lists the folders beside and below a run file. `go test` reuses a passed result until
+// trackSources lists the folders beside and below a run file, or below a folder. `go test` reuses a passed result until
 // something changes that the test process itself has opened, and the apps are other processes.
 // Without this, a test would still pass after its app or a saga was broken.
 func trackSources(runFile string) {

@@ -86,8 +86,11 @@ func (program) Cleanup(func()) {}
 
 // Start starts a runtime with its apps, and stops it when the test ends. If the test fails, their
 // output is logged. The binary is OUTRIGGER_BIN, or else `outrigger` on the PATH.
+//
+// The first call in a test program also reports what [CheckWorkflows] finds.
 func Start(t testing.TB, options Options) *Runtime {
 	t.Helper()
+	checkWorkflowsOnce(t)
 	options.Timeout = cmp.Or(options.Timeout, defaultTimeout)
 	if options.RunFile == "" {
 		options.RunFile = findRunFile()

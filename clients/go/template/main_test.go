@@ -9,6 +9,11 @@ import (
 	"outrigger.dev/outrigger.git/clients/go/outriggertest"
 )
 
+// This finds the lines in workflows that a replay would not repeat, such as time.Now or I/O outside a step.
+func TestWorkflowsAreDeterministic(t *testing.T) {
+	outriggertest.CheckWorkflows(t)
+}
+
 func TestChargeReducesTheBalance(t *testing.T) {
 	rt := startWith(t, 5000)
 	if err := pay(rt, "/charge", "order-1", 1990); err != nil {
