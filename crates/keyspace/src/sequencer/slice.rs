@@ -1,10 +1,12 @@
 //! A slice of the conflict [`super::window::Window`]: consecutive writes in commit order.
 //!
 //! Keys are stored contiguously in one buffer, so that adding a key costs one copy and a linear scan is fast.
+//! A key that mostly agrees with the last key stored whole, its *anchor*, is stored without their common prefix. The keys
+//! of a bulk write differ only in their last bytes.
 
 use crate::KeyRange;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::{cmp::Ordering, ops::Range};
 
 /// A slice that reaches either limit is full; it may exceed the byte limit by one key or range bound. The entry limit
 /// is low in tests, so that they have many slices.
@@ -12,15 +14,17 @@ const ENTRIES_MAX: usize = if cfg!(test) { 8 } else { 4_096 };
 const BYTES_MAX: usize = 1024 * 1024;
 /// A full slice is sorted after this many linear scans: by then scanning has cost as much as sorting will.
 const WALKS_MAX: u32 = 16;
+const WORD_BYTES: usize = size_of::<u64>();
 
 #[derive(Debug, Default)]
 pub(super) struct Slice {
     bytes: Vec<u8>,
     keys: Vec<Key>,
     clears: Vec<(u64, KeyRange)>,
-    /// For each entry that is not yet evicted, whether it is a clear.
-    order: VecDeque<bool>,
-    evicted_keys: usize,
+    /// Where the last key that is stored whole lies in `bytes`.
+    anchor_bytes: Range<usize>,
+    /// Its index in `keys`.
+    anchor: u16,
     last: u64,
     /// Once the slice is full: its clears, disjoint and sorted by start.
     merged: Vec<KeyRange>,
@@ -29,18 +33,55 @@ pub(super) struct Slice {
     sorted: Option<Box<[u32]>>,
 }
 
+/// The limits of a slice and of a key keep these numbers within their types.
 #[derive(Debug)]
 struct Key {
-    end: usize,
-    hash: u64,
     revision: u64,
+    /// Where the stored part of the key ends in the slice's bytes.
+    end: u32,
+    /// The index of the key that has the rest.
+    anchor: u16,
+    /// The length of the prefix that is not stored.
+    shared: u16,
+}
+
+/// A stored key, in two parts.
+#[derive(Clone, Copy)]
+struct KeyParts<'a> {
+    prefix: &'a [u8],
+    rest: &'a [u8],
+}
+
+impl KeyParts<'_> {
+    fn is_before(self, other: &[u8]) -> bool {
+        if self.prefix.is_empty() {
+            return self.rest < other;
+        }
+        let (prefix, rest) = other.split_at(self.prefix.len().min(other.len()));
+        self.prefix.cmp(prefix).then_with(|| self.rest.cmp(rest)) == Ordering::Less
+    }
+
+    fn is_in(self, range: &KeyRange) -> bool {
+        !self.is_before(&range.start) && range.end.as_ref().is_none_or(|end| self.is_before(end))
+    }
+
+    fn to_vec(self) -> Vec<u8> {
+        [self.prefix, self.rest].concat()
+    }
 }
 
 impl Slice {
-    pub(super) fn push_key(&mut self, revision: u64, hash: u64, key: &[u8]) {
-        self.bytes.extend_from_slice(key);
-        self.keys.push(Key { end: self.bytes.len(), hash, revision });
-        self.order.push_back(false);
+    pub(super) fn push_key(&mut self, revision: u64, key: &[u8]) {
+        let mut shared = shared_words_len(&self.bytes[self.anchor_bytes.clone()], key);
+        if shared <= key.len() / 2 {
+            shared = 0;
+            self.anchor = self.keys.len() as u16;
+            self.anchor_bytes = self.bytes.len()..self.bytes.len() + key.len();
+        }
+
+        self.bytes.extend_from_slice(&key[shared..]);
+        let end = self.bytes.len() as u32;
+        self.keys.push(Key { revision, end, anchor: self.anchor, shared: shared as u16 });
         self.last = revision;
     }
 
@@ -49,7 +90,6 @@ impl Slice {
         let copy = |end: &Bytes| Bytes::copy_from_slice(end);
         let clear = KeyRange { start: copy(&clear.start), end: clear.end.as_ref().map(copy) };
         self.clears.push((revision, clear));
-        self.order.push_back(true);
         self.last = revision;
     }
 
@@ -68,22 +108,6 @@ impl Slice {
     /// The last revision in the slice; 0 if it is empty.
     pub(super) fn last(&self) -> u64 {
         self.last
-    }
-
-    /// Whether all entries are evicted.
-    pub(super) fn is_spent(&self) -> bool {
-        self.order.is_empty()
-    }
-
-    /// Evicts the oldest remaining entry; returns its hash if it is a key. Lookups may still find evicted entries,
-    /// which is harmless: a transaction that read before them is too old to be checked.
-    pub(super) fn forget_first(&mut self) -> Option<u64> {
-        if self.order.pop_front()? {
-            return None;
-        }
-        let key = self.keys.get(self.evicted_keys)?;
-        self.evicted_keys += 1;
-        Some(key.hash)
     }
 
     /// Whether a clear newer than `since` covers `key`.
@@ -128,31 +152,38 @@ impl Slice {
         }
         if self.sorted.is_none() {
             let mut sorted: Box<[u32]> = (0_u32..).take(self.keys.len()).collect();
-            sorted.sort_unstable_by(|a, b| self.at(*a).cmp(self.at(*b)));
+            sorted.sort_by_cached_key(|index| self.at(*index as usize).to_vec());
             self.sorted = Some(sorted);
         }
         let sorted = self.sorted.as_deref().unwrap_or_default();
-        let first = sorted.partition_point(|index| self.at(*index) < &range.start[..]);
-        sorted.get(first).is_some_and(|index| range.contains(self.at(*index)))
+        let first =
+            sorted.partition_point(|index| self.at(*index as usize).is_before(&range.start));
+        sorted.get(first).is_some_and(|index| self.at(*index as usize).is_in(range))
     }
 
     fn walk(&self, from: usize, range: &KeyRange) -> bool {
-        let mut start = self.start_of(from);
-        self.keys[from..].iter().any(|key| {
-            let bytes = &self.bytes[start..key.end];
-            start = key.end;
-            range.contains(bytes)
-        })
+        (from..self.keys.len()).any(|index| self.at(index).is_in(range))
     }
 
-    fn at(&self, index: u32) -> &[u8] {
-        let index = index as usize;
-        &self.bytes[self.start_of(index)..self.keys[index].end]
+    fn at(&self, index: usize) -> KeyParts<'_> {
+        let key = &self.keys[index];
+        let prefix = match key.shared {
+            0 => &[][..],
+            shared => &self.bytes[self.start_of(key.anchor.into())..][..usize::from(shared)],
+        };
+        KeyParts { prefix, rest: &self.bytes[self.start_of(index)..key.end as usize] }
     }
 
     fn start_of(&self, index: usize) -> usize {
-        index.checked_sub(1).map_or(0, |before| self.keys[before].end)
+        index.checked_sub(1).map_or(0, |before| self.keys[before].end as usize)
     }
+}
+
+/// The length of the common prefix of `a` and `b`, rounded down to whole words, which are faster to compare than bytes.
+fn shared_words_len(a: &[u8], b: &[u8]) -> usize {
+    let (a, _) = a.as_chunks::<WORD_BYTES>();
+    let (b, _) = b.as_chunks::<WORD_BYTES>();
+    a.iter().zip(b).take_while(|(a, b)| a == b).count() * WORD_BYTES
 }
 
 /// Merges `ranges` into ranges that neither overlap nor touch, sorted by start.

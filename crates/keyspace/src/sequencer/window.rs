@@ -5,7 +5,7 @@
 //!   slices: [ 4,096 writes | 4,096 writes | ... | the active one ]  is anything in this range?       newest first
 //! ```
 //!
-//! Checking a read key is one lookup in a table of hashes. A hash collision can only make a transaction retry, and the
+//! Checking a read key is one lookup in a table of hashes, or a few if the transaction took long. A hash collision can only make a transaction retry, and the
 //! hash is seeded, so clients cannot force one. A read range is compared with the keys written since, in write order:
 //! few, unless the transaction took long. A slice that is scanned often is sorted.
 //!
@@ -13,6 +13,8 @@
 //!
 //! The window is limited in time and in bytes. Evicting a commit raises the *floor*: a transaction that read below the
 //! floor can no longer be checked and is rejected as too old.
+
+mod points;
 
 use super::slice::Slice;
 use crate::{
@@ -22,37 +24,36 @@ use crate::{
     planted::{self, Bug},
 };
 use outrigger_kernel::Mono;
-use std::{
-    collections::{HashMap, VecDeque, hash_map::Entry},
-    hash::{BuildHasherDefault, Hasher},
-};
+use points::Points;
+use std::collections::VecDeque;
 
-/// Most memory the window may take; a burst that needs more shortens how long a transaction may take.
+/// Most memory the window may take; a burst that needs more shortens how long a transaction may take. Keys count with
+/// their whole length, so keys with common prefixes fill the window with much less.
 pub const WINDOW_BYTES_MAX: usize = 40 * 1024 * 1024;
 
-/// The approximate memory of an entry beyond its key: its place in a slice, and in the hash table at its lowest load.
+/// The approximate memory of an entry beyond its key: its place in a slice and in a hash table, and its commit.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Window {
     hashing: Hashing,
-    points: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
+    points: Points,
     /// Never empty; the last one is being filled.
     slices: VecDeque<Slice>,
     commits: VecDeque<CommitSize>,
-    /// Clears in all slices.
+    /// The clears that are not evicted.
     clears: usize,
     floor: u64,
     bytes: usize,
     bytes_max: usize,
 }
 
-/// The entries and bytes that one commit occupies in the slices.
+/// What one commit occupies in the window.
 #[derive(Debug)]
 struct CommitSize {
     revision: u64,
     at: Mono,
-    entries: usize,
+    clears: usize,
     bytes: usize,
 }
 
@@ -60,7 +61,7 @@ impl Window {
     pub(super) fn new(floor: u64) -> Self {
         Self {
             hashing: Hashing::default(),
-            points: HashMap::default(),
+            points: Points::default(),
             slices: VecDeque::from([Slice::default()]),
             commits: VecDeque::new(),
             clears: 0,
@@ -89,7 +90,7 @@ impl Window {
         clears: &[KeyRange],
     ) {
         let clears = if planted::is(Bug::ForgetClears) { &[] } else { clears };
-        let mut commit = CommitSize { revision, at, entries: clears.len(), bytes: 0 };
+        let mut commit = CommitSize { revision, at, clears: clears.len(), bytes: 0 };
         for clear in clears {
             commit.bytes += range_bytes(clear);
             self.active().push_clear(revision, clear);
@@ -97,10 +98,8 @@ impl Window {
 
         self.clears += clears.len();
         for key in keys {
-            let hash = self.hashing.of(key);
-            self.points.insert(hash, revision);
-            self.active().push_key(revision, hash, key);
-            commit.entries += 1;
+            self.points.insert(self.hashing.of(key), revision);
+            self.active().push_key(revision, key);
             commit.bytes += key.len() + ENTRY_OVERHEAD_BYTES;
         }
         self.bytes += commit.bytes;
@@ -122,6 +121,7 @@ impl Window {
 
     /// Evicts the commits that exceed the age or size limit.
     pub(super) fn forget(&mut self, now: Mono) {
+        let floor_before = self.floor;
         while let Some(oldest) = self.commits.front() {
             // In nanoseconds, which saves the division that makes a `Duration`.
             let age_ns = now.0.saturating_sub(oldest.at.0);
@@ -129,29 +129,20 @@ impl Window {
             if !is_too_old && self.bytes <= self.bytes_max {
                 break;
             }
-            let Some(oldest) = self.commits.pop_front() else { break };
-            for _ in 0..oldest.entries {
-                self.forget_entry(oldest.revision);
-            }
+            self.clears -= oldest.clears;
             self.bytes -= oldest.bytes;
             self.floor = oldest.revision;
+            self.commits.pop_front();
         }
-    }
+        if self.floor == floor_before {
+            return;
+        }
 
-    fn forget_entry(&mut self, revision: u64) {
-        while self.slices.len() > 1 && self.slices[0].is_spent() {
+        // Evicted writes stay until their whole slice or generation goes. That is harmless: a transaction that read before
+        // them is too old to be checked.
+        self.points.forget(self.floor);
+        while self.slices.len() > 1 && self.slices[0].last() <= self.floor {
             self.slices.pop_front();
-        }
-        match self.slices[0].forget_first() {
-            None => self.clears -= 1,
-            Some(hash) => {
-                // Keep the hash if the key was written again since.
-                if let Entry::Occupied(point) = self.points.entry(hash)
-                    && *point.get() == revision
-                {
-                    point.remove();
-                }
-            }
         }
     }
 
@@ -161,7 +152,7 @@ impl Window {
         }
         let since = since + u64::from(planted::is(Bug::OverlookTheNext));
         let hash = self.hashing.of(key);
-        self.points.get(&hash).is_some_and(|revision| *revision > since)
+        self.points.has_changed(hash, since.max(self.floor))
             || (self.clears > 0 && self.newer(since).any(|slice| slice.has_cleared(key, since)))
     }
 
@@ -182,22 +173,6 @@ impl Window {
 
 fn range_bytes(range: &KeyRange) -> usize {
     ENTRY_OVERHEAD_BYTES * 3 + range.start.len() + range.end.as_ref().map_or(0, |end| end.len())
-}
-
-/// A hasher for keys that are already hashes.
-#[derive(Default)]
-struct IdentityHasher(u64);
-
-impl Hasher for IdentityHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
-    }
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
 }
 
 #[cfg(test)]

@@ -35,12 +35,12 @@ fn disjoint_clears_are_found_up_to_their_bounds() {
 fn a_sorted_slice_agrees_with_a_linear_scan() {
     let mut slice = Slice::default();
     for (number, key) in (1..).zip(["m", "c", "x", "c\0", "f"]) {
-        slice.push_key(number, number, key.as_bytes());
+        slice.push_key(number, key.as_bytes());
     }
     while !slice.is_full() {
-        slice.push_key(99, 99, b"m");
+        slice.push_key(99, b"m");
     }
-    assert_eq!(slice.order.len(), ENTRIES_MAX);
+    assert_eq!(slice.keys.len(), ENTRIES_MAX);
 
     slice.seal();
     let cases = [
@@ -62,4 +62,47 @@ fn a_sorted_slice_agrees_with_a_linear_scan() {
         }
     }
     assert!(slice.sorted.is_some(), "what is walked often is sorted");
+}
+
+#[test]
+fn keys_are_stored_without_their_common_prefix_and_still_compare_whole() {
+    let keys = [
+        "topic/orders/log/7",
+        "topic/orders/log/3",
+        "topic/orders/log",
+        "topic/orders/log/30",
+        "group/orders/ack/5",
+        "group/orders/ack/1",
+        "group/or",
+        "z",
+    ];
+    let mut slice = Slice::default();
+    for (revision, key) in (1..).zip(keys) {
+        slice.push_key(revision, key.as_bytes());
+    }
+    slice.seal();
+    assert_eq!(slice.bytes, b"topic/orders/log/7/3/30group/orders/ack/5/1z");
+
+    // Bounds within the prefix, at its end, and after it.
+    let others = [
+        "",
+        "topic",
+        "topic/orders/lof",
+        "topic/orders/log/",
+        "topic/orders/log/4",
+        "topic/p",
+        "zz",
+    ];
+    let bounds = || keys.into_iter().chain(others);
+    for (start, end) in bounds().flat_map(|start| bounds().map(move |end| (start, end))) {
+        if start >= end {
+            continue;
+        }
+        for since in 0..keys.len() {
+            let changed = keys[since..].iter().any(|key| (start..end).contains(key));
+            let found = slice.has_changed(&KeyRange::new(start, end), since as u64);
+            assert_eq!(found, changed, "{start}..{end} after {since}");
+        }
+    }
+    assert!(slice.sorted.is_some(), "the sorted form was used too");
 }

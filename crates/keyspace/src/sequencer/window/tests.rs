@@ -1,6 +1,6 @@
 //! The window, checked against a linear search of all writes ever made.
 
-use super::{Window, range_bytes};
+use super::{Window, points::GENERATION_KEYS, range_bytes};
 use crate::{KeyRange, limits::TRANSACTION_AGE_MAX};
 use bytes::Bytes;
 use outrigger_kernel::{Mono, World};
@@ -85,7 +85,9 @@ fn evicted_entries_take_no_memory() {
     }
 
     // Five seconds of two entries every ten milliseconds.
-    let entries = window.points.len() + window.clears;
+    let entries = 2 * window.clears;
+    let points = window.points.len();
+    assert!((window.clears..window.clears + GENERATION_KEYS).contains(&points), "{points}");
     assert!((1_000..=1_004).contains(&entries), "{entries}");
     assert!(window.slices.len() <= entries / 8 + 2, "{} slices", window.slices.len());
     assert_eq!(window.commits.len(), entries / 2);
