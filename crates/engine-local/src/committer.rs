@@ -31,6 +31,11 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 const UNWRITTEN_STEPS_MAX: u64 = 1_024;
 /// A layer counts as full when its log is this many times the layer's size limit.
 const LOG_BYTES_PER_LAYER_BYTE: usize = 2;
+/// A commit with so many changes is part of a *load*, such as a bulk publish or an import.
+const LOAD_CHANGES_MIN: usize = 500;
+/// A layer also counts as full when loads have written its size limit divided by this. A load fills the next layer while one is being written, so
+/// it keeps two full layers in memory, where other commits keep little more than one.
+const LOAD_DIVISOR: usize = 4;
 /// Layers are smaller by this factor while the disk is nearly full.
 const TIGHT_DISK_DIVISOR: usize = 4;
 /// A layer that is not full after this long is sealed as that of an idle store. Deletes free space only once they are in
@@ -63,6 +68,8 @@ pub(crate) struct Committer {
     unwritten_steps: u64,
     /// Bytes that went into the log since the active layer was begun.
     logged_bytes: usize,
+    /// The bytes of the active layer that loads have written.
+    load_bytes: usize,
     /// When the active layer got its first change.
     layer_begun: Mono,
     /// Commits that depend on expired keys; they are sequenced once time has caught up.
@@ -101,6 +108,7 @@ impl Committer {
             frame: Frame::default(),
             unwritten_steps: 0,
             logged_bytes: 0,
+            load_bytes: 0,
             layer_begun: world.mono(),
             pending: VecDeque::new(),
             is_behind: false,
@@ -123,11 +131,16 @@ impl Committer {
             Held::Nothing
         } else if bytes >= self.layer_bytes_bound {
             Held::All
-        } else if bytes >= self.layer_bytes_max {
+        } else if self.is_full() {
             Held::Bulk
         } else {
             Held::Nothing
         }
+    }
+
+    /// Whether the active layer should be sealed.
+    fn is_full(&self) -> bool {
+        self.fullness().max(self.load_bytes * LOAD_DIVISOR) >= self.layer_bytes_max
     }
 
     /// The fill level of the active layer, in bytes. Repeated overwrites take little memory but a lot of log, all of
@@ -238,7 +251,7 @@ impl Committer {
     pub(crate) fn finish(&mut self, batch: &mut Batch) {
         // Seal only at the end, so that the layer ends where the batch ends in the log.
         let lacks_room = std::mem::take(&mut self.lacks_room);
-        if batch.seals || lacks_room || self.fullness() >= self.layer_bytes_max {
+        if batch.seals || lacks_room || self.is_full() {
             self.seal(batch);
         }
 
@@ -377,7 +390,11 @@ impl Committer {
 
     fn record(&mut self, batch: &mut Batch, plan: Plan) {
         self.frame.push(&plan);
+        let bytes_before = self.stack.active.bytes();
         self.stack.active.apply(&plan);
+        if plan.changes.len() >= LOAD_CHANGES_MIN {
+            self.load_bytes += self.stack.active.bytes() - bytes_before;
+        }
         batch.plans.push(plan);
     }
 
@@ -404,6 +421,7 @@ impl Committer {
         self.stack.sealed = Some(layer.clone());
         self.generation += 1;
         self.logged_bytes = 0;
+        self.load_bytes = 0;
         let ids = self.sequencer.ids().collect();
         batch.sealed = Some(Sealed { layer, committed: self.last(), ids });
         // The log that the index will claim to cover must contain the whole layer and be on disk.

@@ -10,7 +10,7 @@ pub struct Options {
     /// default.
     pub cache_bytes: usize,
     /// Bytes of recent changes kept in memory before they are written into the index. They may have about twice as much
-    /// log, which is replayed when a store is opened after a crash.
+    /// log, which is replayed when a store is opened after a crash. Commits of 500 keys or more may fill only a quarter of it.
     pub layer_bytes_max: usize,
     /// Bytes of recent changes in memory at which commits wait, while the previous layer is still being written into
     /// the index.

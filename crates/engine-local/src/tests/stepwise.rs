@@ -361,6 +361,28 @@ async fn commits_wait_when_there_is_too_much_in_memory() {
 }
 
 #[tokio::test]
+async fn a_load_fills_a_quarter_of_a_layer_and_holds_no_small_commit() {
+    const LAYER_BYTES: usize = 1 << 20;
+    let options =
+        Options { layer_bytes_max: LAYER_BYTES, layer_bytes_bound: 2 * LAYER_BYTES, ..options() };
+    let mut bench = Bench::on(SimDisk::new(1), clock(), options);
+    let mut waiting = Vec::new();
+    for commit in 0..10 {
+        // A little over a sixteenth of a layer.
+        let rows = (0..500).map(|row| put(&format!("{commit}/{row:03}"), "value"));
+        waiting.push(bench.submit_writes(rows.collect()));
+        while bench.driver.turn() {}
+        waiting.retain_mut(|pending| poll_result(pending).is_none());
+    }
+    assert_eq!(waiting.len(), 2, "two layers have four commits each");
+    bench.commit(vec![put("small", "1")]);
+
+    assert!(bench.driver.checkpoint());
+    while bench.driver.turn() {}
+    assert!(waiting.iter_mut().all(|pending| matches!(poll_result(pending), Some(Ok(_)))));
+}
+
+#[tokio::test]
 async fn repeated_overwrites_do_not_grow_the_log() {
     let few = Options {
         layer_bytes_max: 64 * 1024,
