@@ -13,10 +13,12 @@
 //! Too many of them behind failing or slow ones are spilled (`spilled.rs`).
 
 mod spilled;
+mod spilled_queue;
 
 use super::pending::{Key, Pending};
 use bytes::Bytes;
 use outrigger_keyspace::Stamp;
+use spilled_queue::SpilledQueue;
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     sync::Arc,
@@ -76,8 +78,7 @@ struct Lane {
     is_slow: bool,
     blocked: BTreeSet<Stamp>,
     held: VecDeque<Held>,
-    /// In the order of the log.
-    spilled: VecDeque<spilled::Spilled>,
+    spilled: SpilledQueue,
     /// The number and bytes of held messages that are in memory.
     in_memory_count: usize,
     in_memory_bytes: usize,
@@ -265,7 +266,7 @@ impl Lane {
         let Some(first) = self.held.front() else { return Err(Turn::Wait) };
         let blocked = self.blocked.first().is_some_and(|blocked| *blocked < first.message.stamp);
         let is_behind_spilled =
-            self.first_spilled().is_some_and(|spilled| spilled < first.message.stamp);
+            self.spilled.first().is_some_and(|spilled| spilled < first.message.stamp);
         if is_behind_spilled || (blocked && !planted(Bug::Overtake)) {
             return Err(Turn::Wait);
         }

@@ -4,26 +4,11 @@ use super::{Held, Lane, Lanes, READ_AGAIN_BYTES_MAX, READ_AGAIN_MESSAGES_MAX, Tu
 use crate::ledger::pending::{Key, Pending};
 use bytes::Bytes;
 use outrigger_keyspace::Stamp;
-use std::collections::VecDeque;
 
 /// Most messages that are spilled at once.
 const SPILL_MESSAGES_MAX: usize = 1_000;
 /// Most bytes of them; the last message may exceed this.
 const SPILL_BYTES_MAX: usize = 1 << 20;
-
-/// All that is in memory of a spilled message. The stamp is taken apart so that this has 16 bytes.
-#[derive(Clone, Copy)]
-pub(super) struct Spilled {
-    revision: u64,
-    index: u16,
-    bytes: u32,
-}
-
-impl Spilled {
-    fn stamp(&self) -> Stamp {
-        Stamp { revision: self.revision, index: self.index }
-    }
-}
 
 impl Lanes {
     /// How many messages are spilled.
@@ -32,7 +17,7 @@ impl Lanes {
     }
 
     pub(crate) fn is_spilled(&self, key: &Key, stamp: Stamp) -> bool {
-        let has = |lane: &Lane| lane.spilled.binary_search_by_key(&stamp, Spilled::stamp).is_ok();
+        let has = |lane: &Lane| lane.spilled.contains(stamp);
         self.spilled() > 0 && self.lanes.get(key).is_some_and(has)
     }
 
@@ -53,7 +38,7 @@ impl Lanes {
     }
 
     pub(crate) fn add_spilled(&mut self, key: &Key, stamp: Stamp, bytes: usize) {
-        self.change(key, |lane| lane.add_spilled(stamp, bytes));
+        self.change(key, |lane| lane.spilled.insert(stamp, bytes));
     }
 
     /// Takes held messages of stalled lanes that are only in the log, each with its size.
@@ -111,7 +96,7 @@ impl Lanes {
                     message.ordinal.is_none() && message.failed == 0 && message.stamp > blocked
                 };
                 for held in lane.remove_held(is_wanted) {
-                    lane.add_spilled(held.message.stamp, held.bytes);
+                    lane.spilled.insert(held.message.stamp, held.bytes);
                     stamps.push(held.message.stamp);
                 }
             });
@@ -128,11 +113,11 @@ impl Lanes {
             let mut bytes = 0;
             while taken.len() < count_max
                 && bytes <= READ_AGAIN_BYTES_MAX
-                && let Some(next) = lane.spilled.pop_front()
+                && let Some((stamp, size)) = lane.spilled.pop_first()
             {
-                bytes += next.bytes as usize;
-                lane.blocked.insert(next.stamp());
-                taken.push((next.stamp(), next.bytes as usize));
+                bytes += size;
+                lane.blocked.insert(stamp);
+                taken.push((stamp, size));
             }
             taken
         })
@@ -155,27 +140,24 @@ impl Lane {
             && (self.is_slow || !self.blocked.is_empty() || !self.spilled.is_empty())
     }
 
-    pub(super) fn first_spilled(&self) -> Option<Stamp> {
-        self.spilled.front().map(Spilled::stamp)
-    }
-
     pub(super) fn is_next_spilled(&self) -> bool {
-        self.first_spilled().is_some_and(|spilled| {
+        self.spilled.first().is_some_and(|spilled| {
             self.blocked.first().is_none_or(|blocked| spilled < *blocked)
                 && self.held.front().is_none_or(|held| spilled < held.message.stamp)
         })
     }
 
-    fn add_spilled(&mut self, stamp: Stamp, bytes: usize) {
-        let at = self.spilled.partition_point(|other| other.stamp() < stamp);
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self.spilled.insert(at, Spilled { revision: stamp.revision, index: stamp.index, bytes });
-    }
-
-    fn remove_held(&mut self, is_wanted: impl FnMut(&Held) -> bool) -> VecDeque<Held> {
-        let (removed, kept): (VecDeque<_>, _) =
-            std::mem::take(&mut self.held).into_iter().partition(is_wanted);
-        self.held = kept;
+    fn remove_held(&mut self, mut is_wanted: impl FnMut(&Held) -> bool) -> Vec<Held> {
+        // In place, by one turn of the ring: a full lane has megabytes, and is spilled in many small parts.
+        let mut removed = Vec::new();
+        for _ in 0..self.held.len() {
+            let Some(held) = self.held.pop_front() else { break };
+            if is_wanted(&held) {
+                removed.push(held);
+            } else {
+                self.held.push_back(held);
+            }
+        }
         for held in removed.iter().filter(|held| held.in_memory) {
             self.in_memory_count -= 1;
             self.in_memory_bytes -= held.bytes;
