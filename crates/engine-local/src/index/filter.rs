@@ -8,6 +8,8 @@ const BITS_PER_KEY: usize = 16;
 /// The 32-bit words in a line; a key sets one bit in each.
 const LINE_WORDS: usize = 8;
 pub(super) const LINE_BYTES: usize = LINE_WORDS * 4;
+/// The hashes in one chunk of [`Hashes`].
+const CHUNK_HASHES: usize = 1_024;
 /// Odd numbers that spread a hash over the words of a line.
 const SALTS: [u32; LINE_WORDS] = [
     0x47b6_137b,
@@ -25,11 +27,29 @@ pub(super) fn hash(key: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(key)
 }
 
+/// The hashes of a table's keys. They are in chunks, because a table may have a million keys, and one growing buffer would
+/// leave as many megabytes again with the allocator.
+#[derive(Debug, Default)]
+pub(super) struct Hashes {
+    full: Vec<Vec<u64>>,
+    open: Vec<u64>,
+}
+
+impl Hashes {
+    pub(super) fn push(&mut self, hash: u64) {
+        if self.open.len() == CHUNK_HASHES {
+            self.full.push(std::mem::replace(&mut self.open, Vec::with_capacity(CHUNK_HASHES)));
+        }
+        self.open.push(hash);
+    }
+}
+
 /// The filter of the keys with these hashes.
-pub(super) fn build(hashes: &[u64]) -> Vec<u8> {
-    let lines = (hashes.len() * BITS_PER_KEY).div_ceil(LINE_BYTES * 8).max(1);
+pub(super) fn build(hashes: &Hashes) -> Vec<u8> {
+    let keys = hashes.full.len() * CHUNK_HASHES + hashes.open.len();
+    let lines = (keys * BITS_PER_KEY).div_ceil(LINE_BYTES * 8).max(1);
     let mut filter = vec![0; lines * LINE_BYTES];
-    for &hash in hashes {
+    for &hash in hashes.full.iter().flatten().chain(&hashes.open) {
         let line = line_of(hash, lines);
         for (word, mask) in masks(hash).enumerate() {
             let at = line * LINE_BYTES + word * 4;
@@ -69,7 +89,11 @@ mod tests {
     #[test]
     fn a_filter_matches_its_keys_with_few_false_positives() {
         let hashes: Vec<u64> = (0..10_000_u32).map(|n| hash(&n.to_be_bytes())).collect();
-        let filter = build(&hashes);
+        let mut chunked = Hashes::default();
+        for hash in &hashes {
+            chunked.push(*hash);
+        }
+        let filter = build(&chunked);
         assert!(hashes.iter().all(|&hash| may_hold(&filter, hash)));
         let others = (10_000..110_000_u32).filter(|n| may_hold(&filter, hash(&n.to_be_bytes())));
         let wrong = others.count();
@@ -78,6 +102,6 @@ mod tests {
 
     #[test]
     fn an_empty_filter_matches_nothing() {
-        assert!(!may_hold(&build(&[]), hash(b"a")));
+        assert!(!may_hold(&build(&Hashes::default()), hash(b"a")));
     }
 }

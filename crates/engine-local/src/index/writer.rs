@@ -35,7 +35,7 @@ pub(super) struct TableWriter {
     pending_at: u64,
     unsynced: usize,
     map: Vec<u8>,
-    hashes: Vec<u64>,
+    hashes: filter::Hashes,
     /// The last key so far.
     last: Vec<u8>,
 }
@@ -66,7 +66,7 @@ impl TableWriter {
             pending_at: 0,
             unsynced: 0,
             map: Vec::new(),
-            hashes: Vec::new(),
+            hashes: filter::Hashes::default(),
             last: Vec::new(),
         })
     }
