@@ -16,6 +16,7 @@ pub(crate) mod app_environment;
 mod banner;
 pub(crate) mod pre_stop;
 mod processes;
+mod supervisor;
 
 use crate::launch::Launch;
 use outrigger_command::{
