@@ -14,6 +14,8 @@
 //! | giving up on unacknowledged TCP data | `TCP_USER_TIMEOUT` | nothing: keepalive and deadlines remain |
 //! | bounding what the kernel holds for a slow reader | `TCP_NOTSENT_LOWAT` | nothing: the send buffer bounds it |
 //! | this process's use of resources | `/proc/self` | `getrusage` and `ps` |
+//! | the memory of a process tree | `/proc`, with shared pages counted once | the sum of the resident sizes of `ps` |
+//! | an abstract Unix socket | supported | refused |
 //! | a clock that counts suspend | `CLOCK_BOOTTIME` | `CLOCK_MONOTONIC` |
 //! | a sync that survives a power cut | `fdatasync`, `fsync` | on macOS, `F_FULLFSYNC` |
 //!
@@ -28,6 +30,8 @@ mod group_tie;
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
+mod process_tree;
+mod service_manager;
 mod socket_folder;
 #[cfg(test)]
 mod tests;
@@ -42,6 +46,8 @@ use std::fmt;
 pub use closed_socket::has_no_listener;
 pub use disk_room::DiskRoom;
 pub use group_tie::GroupTie;
+pub use process_tree::ProcessTree;
+pub use service_manager::{ServiceManager, ServiceState};
 pub use socket_folder::SocketFolder;
 pub use system::{
     children::{ChildTie, adopt_orphans, own_program, prepare_child},
@@ -74,6 +80,14 @@ impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "process {} ({})", self.pid, self.name)
     }
+}
+
+/// A process that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct LiveProcess {
+    pid: i32,
+    parent: i32,
+    group: i32,
 }
 
 /// A cheap summary of a process tree: its processes and how many files each has open. Starting to listen opens one.

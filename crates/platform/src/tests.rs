@@ -1,7 +1,7 @@
 //! What both implementations must do. On Linux, the feature `portable` runs these tests against the other one.
 
 use crate::{
-    SocketFolder, arguments, holder, is_running, name, own_usage, started, tree_ports,
+    ProcessTree, SocketFolder, arguments, holder, is_running, name, own_usage, started, tree_ports,
     zombie_children,
 };
 use std::{
@@ -39,6 +39,26 @@ async fn a_process_is_found_by_its_port_and_the_port_by_the_process() {
     child.kill().unwrap();
     child.wait().unwrap();
     assert!(tree_ports(pid(&child)).await.is_empty());
+}
+
+#[test]
+fn a_tree_uses_memory_until_it_ends() {
+    let mut child = Command::new("sleep").arg("600").process_group(0).spawn().unwrap();
+    let groups = [pid(&child)].into();
+    while arguments(pid(&child)) != ["sleep", "600"] {
+        std::thread::yield_now();
+    }
+    let tree = ProcessTree::find(&groups);
+    assert_eq!(tree.pids, groups);
+    assert!(tree.memory_above(0).is_some());
+    assert_eq!(tree.memory_above(1 << 30), None);
+
+    child.kill().unwrap();
+    while !zombie_children().contains(&pid(&child)) {
+        std::thread::yield_now();
+    }
+    assert_eq!(ProcessTree::find(&groups), ProcessTree::default(), "a zombie");
+    child.wait().unwrap();
 }
 
 #[test]

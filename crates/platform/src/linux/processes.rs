@@ -3,7 +3,7 @@
 //! Used to find the process that holds a taken port, and the port that a started app listens on. Without `/proc` both
 //! lookups return nothing, and the callers continue without the result.
 
-use crate::{Holder, ProcessSummary};
+use crate::{Holder, LiveProcess, ProcessSummary};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
@@ -83,6 +83,45 @@ pub fn own_children() -> BTreeSet<i32> {
     pids().filter(|pid| stat(*pid).is_some_and(|stat| stat.parent == own)).collect()
 }
 
+/// All processes that have not ended.
+pub(crate) fn live_processes() -> Vec<LiveProcess> {
+    let live = |pid| {
+        let Stat { state, parent, group, threads, .. } = stat(pid)?;
+        // A process shows as a zombie as soon as its main thread has ended, although other threads still hold its files.
+        let has_ended = matches!(state, 'Z' | 'X') && threads <= 1;
+        (!has_ended).then_some(LiveProcess { pid, parent, group })
+    };
+    pids().filter_map(live).collect()
+}
+
+/// The anonymous, shared and swapped memory of `pids` in bytes, if that is more than `limit`.
+pub(crate) fn memory_above(pids: &BTreeSet<i32>, limit: u64) -> Option<u64> {
+    let resident = |pid| sum_of_sizes(pid, "status", ["RssAnon:", "RssShmem:", "VmSwap:"]);
+    let upper_bound: u64 = pids.iter().filter_map(|pid| resident(*pid)).sum();
+    if upper_bound <= limit {
+        return None;
+    }
+
+    // Forked workers share most of their pages, and each resident size counts them again. Proportional sizes do not, but the
+    // kernel walks the page tables for them. They are missing before Linux 5.3, and for a process of another user.
+    let proportional =
+        |pid| sum_of_sizes(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]);
+    let used: u64 =
+        pids.iter().filter_map(|pid| proportional(*pid).or_else(|| resident(*pid))).sum();
+    (used > limit).then_some(used)
+}
+
+/// Adds up the lines `names` of a file of a process, in bytes. `None` if a line is missing.
+fn sum_of_sizes(pid: i32, file: &str, names: [&str; 3]) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+    let bytes = |name: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+        Some(kib * 1024)
+    };
+    names.into_iter().map(bytes).sum()
+}
+
 /// `root` and its descendants. On a kernel that does not list children, the members of its process group instead.
 fn process_tree(root: i32) -> BTreeSet<i32> {
     let mut found = BTreeSet::new();
@@ -140,6 +179,7 @@ struct Stat {
     state: char,
     parent: i32,
     group: i32,
+    threads: u32,
     started: u64,
 }
 
@@ -152,6 +192,7 @@ fn stat(pid: i32) -> Option<Stat> {
         state: fields.first()?.chars().next()?,
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
+        threads: fields.get(17)?.parse().ok()?,
         started: fields.get(19)?.parse().ok()?,
     })
 }

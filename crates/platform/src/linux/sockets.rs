@@ -1,7 +1,12 @@
 //! Where sockets behave differently between systems.
 
 use socket2::SockRef;
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    os::{linux::net::SocketAddrExt, unix},
+    time::Duration,
+};
 
 /// Whether a Unix socket with a full backlog refuses a connection, as the socket of a dead process does.
 pub const FULL_BACKLOG_REFUSES: bool = false;
@@ -34,4 +39,9 @@ pub fn limit_unacknowledged_time(socket: &SockRef<'_>, limit: Duration) -> io::R
 /// If the connection has ended.
 pub fn limit_unsent_bytes(socket: &socket2::Socket, bytes: u32) -> std::io::Result<()> {
     socket.set_tcp_notsent_lowat(bytes)
+}
+
+/// The address of the Unix socket `name` in the abstract namespace.
+pub(crate) fn abstract_address(name: &str) -> io::Result<unix::net::SocketAddr> {
+    unix::net::SocketAddr::from_abstract_name(name)
 }

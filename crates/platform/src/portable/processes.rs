@@ -2,7 +2,7 @@
 //!
 //! Without `lsof` no port is found, and the callers continue without the result.
 
-use crate::{Holder, ProcessSummary};
+use crate::{Holder, LiveProcess, ProcessSummary};
 use nix::{errno::Errno, sys::signal::kill, unistd::Pid};
 use std::{
     collections::BTreeSet,
@@ -64,6 +64,30 @@ pub fn zombie_children() -> BTreeSet<i32> {
         _ => None,
     };
     listed.lines().filter_map(zombie).collect()
+}
+
+/// All processes that have not ended.
+pub(crate) fn live_processes() -> Vec<LiveProcess> {
+    let columns = ["-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "state="];
+    let listed = printed(command("ps").arg("-A").args(columns).output());
+    let live = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [pid, parent, group, state] if !state.starts_with('Z') => Some(LiveProcess {
+            pid: pid.parse().ok()?,
+            parent: parent.parse().ok()?,
+            group: group.parse().ok()?,
+        }),
+        _ => None,
+    };
+    listed.lines().filter_map(live).collect()
+}
+
+/// The sum of the resident sizes of `pids` in bytes, if that is more than `limit`.
+pub(crate) fn memory_above(pids: &BTreeSet<i32>, limit: u64) -> Option<u64> {
+    let pids: Vec<String> = pids.iter().map(ToString::to_string).collect();
+    let listed = printed(command("ps").args(["-o", "rss=", "-p", &pids.join(",")]).output());
+    let kib: u64 = listed.lines().filter_map(|line| line.trim().parse::<u64>().ok()).sum();
+    let used = kib * 1024;
+    (used > limit).then_some(used)
 }
 
 /// A number for the start time of a live process, which together with its id is unique. `None` if the process is gone or a

@@ -20,6 +20,11 @@ pub fn is_full_queue(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::WouldBlock || error.raw_os_error() == Some(Errno::ENOBUFS as i32)
 }
 
+/// Would give the address of a Unix socket in the abstract namespace, which this system does not have.
+pub(crate) fn abstract_address(_name: &str) -> io::Result<std::os::unix::net::SocketAddr> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Call before binding `address` with `SO_REUSEADDR`, so that the socket takes no other program's connections. With that option,
 /// macOS lets one socket have a port on all addresses and another have it on the loopback address.
 ///
