@@ -1,4 +1,4 @@
-//! Supervision of apps as child processes: start, log forwarding, readiness and stop.
+//! Supervision of apps as child processes: start, log forwarding, readiness, liveness, memory and stop.
 //!
 //! ```text
 //!   start -> running -> ended -> (restart after a pause, or report)
@@ -11,16 +11,22 @@
 //! the runtime, not even one killed with SIGKILL (it gets SIGTERM on the parent's death); a child's output is
 //! never lost between its last line and its end.
 
+mod guard;
+mod liveness;
 mod log_forwarding;
+mod memory;
 mod open_files;
 mod orphans;
 mod port_watch;
 mod process;
 mod shim;
 
+pub use guard::{GUARD, Guard, guard};
+pub use liveness::{Hang, Liveness, LivenessProbe};
 pub use log_forwarding::{LogForwarder, Prefix};
+pub use memory::until_memory_exceeds;
 pub use open_files::{is_short_of_open_files, raise_open_files};
 pub use orphans::reap_orphans;
 pub use port_watch::{AppPort, wait_for_port};
-pub use process::{Command, ExitInfo, Process};
+pub use process::{Command, ExitInfo, IfStopped, Process};
 pub use shim::{SHIM, exec};

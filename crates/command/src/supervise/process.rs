@@ -4,15 +4,19 @@ use super::{
     SHIM,
     log_forwarding::{LogForwarder, Prefix},
 };
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    output,
+};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
 };
-use outrigger_kernel::World;
-use outrigger_platform::{ChildTie, GroupTie};
+use outrigger_kernel::{Deadline, World, within};
+use outrigger_platform::{ChildTie, GroupTie, ProcessTree, ServiceManager};
+use outrigger_resilience::LoopBackoff;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     io::IsTerminal,
     os::unix::process::{CommandExt, ExitStatusExt},
@@ -21,7 +25,13 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::process::Child;
+use tokio::{process::Child, task::spawn_blocking};
+
+/// How often a process tree that is to end is looked for. It starts short, since most end at once.
+const TREE_POLL_MIN: Duration = Duration::from_millis(5);
+const TREE_POLL_MAX: Duration = Duration::from_millis(200);
+/// If processes outlast SIGKILL for this long, a note names them.
+const KILL_IS_LATE: Duration = Duration::from_secs(5);
 
 /// A command to start. Data only.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,10 +83,21 @@ impl fmt::Display for ExitInfo {
     }
 }
 
+/// What to do with a process that is to end, but is stopped, as by SIGSTOP. It acts on SIGTERM only when it runs again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfStopped {
+    /// Send SIGCONT, so that it can end in good order.
+    Continue,
+    /// Leave it to SIGKILL, because it must do no more work.
+    Leave,
+}
+
 /// A running child, the leader of its own process group.
 pub struct Process {
     child: Child,
     group: Pid,
+    /// What was left of its tree at the last look. Empty until the tree is to end.
+    tree: ProcessTree,
     _tie: ChildTie,
     _group_tie: Option<GroupTie>,
     log: Arc<LogForwarder>,
@@ -85,7 +106,7 @@ pub struct Process {
 
 impl Process {
     /// Starts `command` as an app: without the tokens of operators and hosts, its output going to `log`.
-    /// It does not inherit the variables `withheld`.
+    /// It does not inherit the variables `withheld`, nor those of this process's service manager.
     ///
     /// # Errors
     /// When the folder or the program does not exist or may not be run.
@@ -96,7 +117,8 @@ impl Process {
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
         let streams = [Stdio::null(), Stdio::piped(), Stdio::piped()];
-        Self::begin(command, withheld, log, world, streams)
+        let withheld = withheld.iter().map(String::as_str).chain(ServiceManager::VARIABLES);
+        Self::begin(command, &Vec::from_iter(withheld), log, world, streams)
     }
 
     /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
@@ -118,7 +140,7 @@ impl Process {
 
     fn begin(
         command: &Command,
-        withheld: &[String],
+        withheld: &[&str],
         log: Arc<LogForwarder>,
         world: Arc<dyn World>,
         [input, output, errors]: [Stdio; 3],
@@ -164,7 +186,15 @@ impl Process {
             not_started(error)
         })?;
         log.forward(&*world, child.stdout.take(), child.stderr.take());
-        Ok(Self { child, group, _tie: tie, _group_tie: None, log, world })
+        Ok(Self {
+            child,
+            group,
+            tree: ProcessTree::default(),
+            _tie: tie,
+            _group_tie: None,
+            log,
+            world,
+        })
     }
 
     /// Its id, which is also the id of its group.
@@ -196,12 +226,83 @@ impl Process {
         let _ = killpg(self.group, Signal::SIGKILL);
         self.wait().await
     }
+
+    /// As [`Process::stop`], but for all its descendants, even in other groups. Each has the whole of `grace`, also when a
+    /// wrapper such as `sh -c` ends at once. Returns when none of them is left.
+    pub async fn stop_tree(&mut self, grace: Duration, if_stopped: IfStopped) -> ExitInfo {
+        let timeout = self.world.sleep(grace);
+        let terminate = async {
+            // First, since a descendant in another group cannot be found once its parent has ended.
+            self.find_tree().await;
+            self.signal_tree(Signal::SIGTERM);
+            if if_stopped == IfStopped::Continue {
+                self.signal_tree(Signal::SIGCONT);
+            }
+            self.until_tree_is_gone(None).await;
+        };
+        tokio::select! {
+            () = terminate => {}
+            () = timeout => {}
+        }
+        self.kill_tree().await
+    }
+
+    /// Kills what is left of its tree, and returns when none of that is left. A process that is stuck in the kernel, or that
+    /// belongs to another user, can delay that without limit.
+    pub async fn kill_tree(&mut self) -> ExitInfo {
+        self.signal_tree(Signal::SIGKILL);
+        let late = Deadline::after(&*self.world, KILL_IS_LATE);
+        let world = Arc::clone(&self.world);
+        if within(&*world, late, self.until_tree_is_gone(Some(Signal::SIGKILL))).await.is_err() {
+            let name = self.log.name();
+            let pids = &self.tree.pids;
+            output::note(&format!(
+                "waiting for processes of {name} that cannot be killed: {pids:?}"
+            ));
+            self.until_tree_is_gone(Some(Signal::SIGKILL)).await;
+        }
+        self.wait().await
+    }
+
+    /// Waits until no process of the tree is left. Whatever is found meanwhile gets `signal`.
+    async fn until_tree_is_gone(&mut self, signal: Option<Signal>) {
+        let mut backoff = LoopBackoff::new(TREE_POLL_MIN, TREE_POLL_MAX);
+        loop {
+            self.find_tree().await;
+            if self.tree.pids.is_empty() {
+                return;
+            }
+            if let Some(signal) = signal {
+                self.signal_tree(signal);
+            }
+            self.world.sleep(backoff.fail()).await;
+        }
+    }
+
+    async fn find_tree(&mut self) {
+        let groups = self.groups();
+        if let Ok(tree) = spawn_blocking(move || ProcessTree::find(&groups)).await {
+            self.tree = tree;
+        }
+    }
+
+    fn signal_tree(&self, signal: Signal) {
+        for group in self.groups() {
+            // A group that is gone already needs no signal.
+            let _ = killpg(Pid::from_raw(group), signal);
+        }
+    }
+
+    /// Its own process group, and the others that are known to be in its tree.
+    fn groups(&self) -> BTreeSet<i32> {
+        self.tree.groups.iter().copied().chain([self.pid()]).collect()
+    }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if matches!(self.child.try_wait(), Ok(None)) {
-            let _ = killpg(self.group, Signal::SIGKILL);
+        if matches!(self.child.try_wait(), Ok(None)) || !self.tree.pids.is_empty() {
+            self.signal_tree(Signal::SIGKILL);
         }
     }
 }

@@ -154,6 +154,9 @@ pub fn main_with_commit(arguments: Vec<OsString>, commit: Option<&'static str>) 
     if arguments.get(1).is_some_and(|first| first == supervise::SHIM) {
         return ExitCode::from(supervise::exec(arguments.get(2..).unwrap_or_default()));
     }
+    if arguments.get(1).is_some_and(|first| first == supervise::GUARD) {
+        return ExitCode::from(supervise::guard(arguments.get(2..).unwrap_or_default()));
+    }
     outrigger_platform::avoid_huge_pages();
 
     let name = ProgramName::of(arguments.first());
