@@ -3,7 +3,11 @@
 
 use crate::commands::{command, run, stdout_of};
 use anyhow::{Context, Result, ensure};
-use outrigger_tests::{Folder, Node, Start, eventually, http, wait::Stopwatch};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use outrigger_tests::{App, Folder, Node, Reply, Start, eventually, http, wait::Stopwatch};
 use serde_json::{Value, json};
 use std::{process::Stdio, thread, time::Duration};
 
@@ -275,8 +279,7 @@ fn a_command_runs_under_a_lock_and_ends_with_it() -> Result<()> {
     eventually("the first one in line", || (waiting(&node) == ["one"]).then_some(()));
     // The second leader is stopped gracefully, and hands over at once.
     let stop = |child: &std::process::Child| -> Result<()> {
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id())?);
-        Ok(nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM)?)
+        Ok(kill(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGTERM)?)
     };
     stop(&two)?;
     eventually("the first one again", || (led() == ["one", "two", "one"]).then_some(()));
@@ -299,6 +302,90 @@ fn the_children_of_a_command_end_when_the_holder_of_its_lock_is_killed() -> Resu
     holder.kill()?;
     holder.wait()?;
     eventually("the end of the child", || node.home.join("ended").exists().then_some(()));
+    Ok(())
+}
+
+/// A candidate of an election. Once it leads, it writes its worker's process id into the file `NAME`, and creates `overlap` if the
+/// worker of `first` still runs. Its health check fails while the file `NAME.sick` exists.
+struct Candidate(std::process::Child);
+
+impl Candidate {
+    fn start(node: &Node, name: &str, ttl: &str) -> Result<Self> {
+        // The worker needs a moment to end, and its wrapper does not wait for it.
+        let script = format!(
+            "ps -o state= -p \"$(cat first)\" | grep -qv Z && : >overlap; \
+             (trap 'sleep 0.3; exit' TERM; sleep 60 & wait) & echo $! >{name}.new; mv {name}.new {name}; wait"
+        );
+        let check = format!("test ! -e {name}.sick && : >{name}.checked");
+        let flags = ["--owner", name, "--ttl", ttl, "--hang-timeout", "2s", "--health-cmd", &check];
+        let line =
+            [&["elect", "locks", "job"][..], &flags[..], &["--", "/bin/sh", "-c", &script][..]];
+        let mut command = command(node, &line.concat())?;
+        command.env("PATH", "/usr/bin:/bin").stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self(command.spawn()?))
+    }
+
+    fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill(Pid::from_raw(i32::try_from(self.0.id())?), signal)?)
+    }
+}
+
+impl Drop for Candidate {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+fn until_file(node: &Node, name: &str) {
+    eventually(name, || node.home.join(name).exists().then_some(()));
+}
+
+#[test]
+fn a_hung_leader_is_gone_before_the_next_one_starts() -> Result<()> {
+    let data = Folder::new("locks-hung")?;
+    let node = sidecar("commands", &data)?;
+    let _first = Candidate::start(&node, "first", "15")?;
+    until_file(&node, "first.checked");
+    let _second = Candidate::start(&node, "second", "15")?;
+    eventually("the other one in line", || (waiting(&node) == ["second"]).then_some(()));
+
+    std::fs::write(node.home.join("first.sick"), "")?;
+    until_file(&node, "second");
+    ensure!(!node.home.join("overlap").exists(), "two leaders have run at once");
+    eventually("the first one in line", || (waiting(&node) == ["first"]).then_some(()));
+    Ok(())
+}
+
+#[test]
+fn the_command_of_a_paused_candidate_is_killed_before_its_lock_expires() -> Result<()> {
+    let data = Folder::new("locks-paused")?;
+    let node = sidecar("commands", &data)?;
+    let first = Candidate::start(&node, "first", "4")?;
+    until_file(&node, "first.checked");
+    let _second = Candidate::start(&node, "second", "15")?;
+    eventually("the other one in line", || (waiting(&node) == ["second"]).then_some(()));
+
+    first.signal(Signal::SIGSTOP)?;
+    until_file(&node, "second");
+    ensure!(!node.home.join("overlap").exists(), "two leaders have run at once");
+    first.signal(Signal::SIGCONT)?;
+    eventually("the first one in line", || (waiting(&node) == ["first"]).then_some(()));
+    Ok(())
+}
+
+#[test]
+fn a_command_that_never_gets_healthy_fails_and_frees_its_lock() -> Result<()> {
+    let data = Folder::new("locks-unhealthy")?;
+    let node = sidecar("commands", &data)?;
+    let app = App::start(|_| Reply::status(503))?;
+    let url = format!("127.0.0.1:{}/healthz", app.port);
+    let flags = ["--health-url", &url, "--start-timeout", "1s"];
+    let line = [&["lock", "run", "locks", "job"][..], &flags[..], &["--", "/bin/sleep", "60"][..]];
+    let ran = run(&node, &line.concat())?;
+    let complaint = String::from_utf8_lossy(&ran.stderr);
+    ensure!(ran.status.code() == Some(7) && complaint.contains("OUTR-0065"), "{ran:?}");
+    ensure!(holder(&node)?.is_null(), "the lock is kept after its command");
     Ok(())
 }
 

@@ -297,6 +297,12 @@ const OURS: &[Code] = &[
         "Follow the message, and the steps in docs/operate/kubernetes-from-dapr.md.",
     ),
     page(
+        "OUTR-0065",
+        "a command under a lock hangs",
+        "The health check of the command of `outrigger lock run` has not succeeded within --hang-timeout, or within --start-timeout after its start. The command was stopped.",
+        "Read the command's output, and try the check by hand. If the command is only slow, raise the timeout.",
+    ),
+    page(
         "OUTR-0070",
         "a bug",
         "Something happened that should be impossible.",

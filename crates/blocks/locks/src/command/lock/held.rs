@@ -4,14 +4,15 @@
 //!   queued  --> HELD: command runs --ends--> released, and its exit code is ours
 //!      ^          | every third of the lifetime: renewed; at once when it is released by force
 //!      |          +--lost--> SIGTERM, then SIGKILL before the lock can have another owner
+//!      |          +--hangs--> SIGTERM, SIGKILL, and released when all its processes are gone
 //!      +-- again, where it is an election
 //! ```
 //!
 //! The TTL counts from before the renewal was sent. After two thirds of it without a response the command gets SIGTERM,
-//! and after nine tenths SIGKILL. So it never overlaps with the next holder's command, unless this process is paused.
-//! The fencing token in the command's environment covers that case.
+//! and after nine tenths SIGKILL. If this process is paused or killed, a [`Guard`] sends SIGKILL after 95 %. So the command does not
+//! overlap with the next holder's. The fencing token in its environment covers what is left, such as a pause of the whole machine.
 
-use super::{LockName, Outcome};
+use super::{LockName, Outcome, health::HealthCheck};
 use crate::api::{
     http::{GetLock, RenewLock, TryLockAlpha1, UnlockAlpha1},
     messages::{LockBody, LockResponse},
@@ -22,7 +23,7 @@ use outrigger_command::{
     failure::{Exit, Failure},
     output,
     signals::{SignalRequest, Signals},
-    supervise::{self, ExitInfo, Process},
+    supervise::{self, ExitInfo, Guard, Hang, IfStopped, Process},
 };
 use outrigger_coordination::WAIT_MAX;
 use outrigger_kernel::{Mono, TokioWorld, World};
@@ -37,7 +38,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a retry when the runtime or its store is unavailable.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// Grace period of the command after a signal.
+/// Grace period of the command after a signal or a hang.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Whether to queue again after the lock was lost.
@@ -57,6 +58,7 @@ pub(super) struct LockedCommand {
     pub(super) wait: Option<Duration>,
     pub(super) requeue: Requeue,
     pub(super) command: Vec<String>,
+    pub(super) health: HealthCheck,
 }
 
 /// A lock that was granted to this process.
@@ -78,6 +80,7 @@ struct LockError {
 enum HoldEnd {
     Ended(ExitInfo),
     Lost(&'static str),
+    Hung(Hang),
     Signal(SignalRequest),
 }
 
@@ -103,6 +106,19 @@ pub(super) async fn run(
         match end_reason {
             HoldEnd::Ended(ending) => return Ok(Exit::App(ending.exit_code()).into()),
             HoldEnd::Signal(signal) => return Ok(signal.exit().into()),
+            HoldEnd::Hung(_) if holding.requeue == Requeue::Yes => {
+                let LockName { store, resource } = &holding.lock_name;
+                output::note(&format!(
+                    "the command has ended; queueing again for {resource} of {store}"
+                ));
+            }
+            HoldEnd::Hung(hang) => {
+                let LockName { store, resource } = &holding.lock_name;
+                let what = format!("the command that held {resource} of {store} was stopped");
+                return Err(
+                    Failure::new("OUTR-0065", Exit::Timeout, what).why(format!("it {hang}"))
+                );
+            }
             HoldEnd::Lost(why) if holding.requeue == Requeue::Yes => {
                 let next =
                     if is_released { "queueing again" } else { "queueing again when it expires" };
@@ -192,7 +208,8 @@ impl LockedCommand {
         Ok(None)
     }
 
-    /// Runs the command until it exits, the lock is lost or a signal arrives, and then releases the lock.
+    /// Runs the command until it exits or hangs, the lock is lost or a signal arrives. Releases the lock when no process of
+    /// the command is left.
     async fn run_command(
         &self,
         client: &Client,
@@ -201,9 +218,13 @@ impl LockedCommand {
         signals: &mut Signals,
     ) -> Result<HoldOutcome, Failure> {
         let mut kept = lock;
-        let started = Process::attached(&self.command(lock.token), Arc::clone(world) as _);
-        let mut process = match started {
-            Ok(process) => process,
+        let command = self.command(lock.token);
+        let started = Process::attached(&command, Arc::clone(world) as _).and_then(|process| {
+            let guard = Guard::start(process.pid(), self.guarded_until(lock), &**world)?;
+            Ok((process, guard))
+        });
+        let (mut process, mut guard) = match started {
+            Ok(started) => started,
             Err(failure) => {
                 self.release(client, Some(lock.token)).await;
                 return Err(failure);
@@ -211,27 +232,47 @@ impl LockedCommand {
         };
 
         let end_reason = tokio::select! {
-            ending = process.wait() => HoldEnd::Ended(ending),
-            why = self.keep_renewed(client, &**world, &mut kept) => HoldEnd::Lost(why),
-            signal = signals.end() => HoldEnd::Signal(signal),
-        };
-        match end_reason {
-            HoldEnd::Ended(_) => {}
-            // Keep renewing the lock while the command stops.
-            HoldEnd::Signal(_) => {
-                tokio::select! {
-                    _ = process.stop(GRACE) => {}
-                    _ = self.keep_renewed(client, &**world, &mut kept) => {}
+            ending = process.wait() => {
+                if guard.has_caused(ending) {
+                    HoldEnd::Lost("this process was paused, and did not renew it")
+                } else {
+                    HoldEnd::Ended(ending)
                 }
-                drop(process);
             }
-            HoldEnd::Lost(_) => {
-                let end = kept.sent_at.plus(self.ttl / 10 * 9);
-                process.stop(end.since(world.mono())).await;
+            why = self.keep_renewed(client, &**world, &mut kept, &mut guard) => HoldEnd::Lost(why),
+            signal = signals.end() => HoldEnd::Signal(signal),
+            hang = self.health.until_hang(&command, Arc::clone(world) as _) => {
+                output::note(&format!("the command {hang}; stopping it"));
+                HoldEnd::Hung(hang)
+            }
+        };
+
+        if let HoldEnd::Lost(_) = end_reason {
+            let end = kept.sent_at.plus(self.ttl / 10 * 9);
+            process.stop_tree(end.since(world.mono()), IfStopped::Leave).await;
+        } else {
+            let stopping = async {
+                match end_reason {
+                    HoldEnd::Ended(_) => process.kill_tree().await,
+                    _ => process.stop_tree(GRACE, IfStopped::Continue).await,
+                }
+            };
+            // Keep renewing the lock while the command stops.
+            tokio::select! {
+                _ = stopping => {}
+                _ = self.keep_renewed(client, &**world, &mut kept, &mut guard) => {
+                    process.kill_tree().await;
+                }
             }
         }
+        drop(guard);
         let is_released = self.release(client, Some(lock.token)).await;
         Ok(HoldOutcome { end_reason, is_released })
+    }
+
+    /// When the guard kills the command: after this process would have, and before `lock` expires.
+    fn guarded_until(&self, lock: Lock) -> Mono {
+        lock.sent_at.plus(self.ttl / 20 * 19)
     }
 
     /// Renews the lock until that fails, and returns the reason.
@@ -240,6 +281,7 @@ impl LockedCommand {
         client: &Client,
         world: &dyn World,
         lock: &mut Lock,
+        guard: &mut Guard,
     ) -> &'static str {
         loop {
             let third = self.ttl / 3;
@@ -253,6 +295,7 @@ impl LockedCommand {
                 match self.renew(client, world, *lock).await {
                     Ok(Some(renewed)) => {
                         *lock = renewed;
+                        guard.extend(self.guarded_until(renewed), world);
                         break;
                     }
                     Ok(None) => return "it has another holder",

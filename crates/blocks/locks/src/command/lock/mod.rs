@@ -2,6 +2,7 @@
 //!
 //! `run` and `elect` hold a lock while a command runs ([`held`]); the other commands make one request each.
 
+mod health;
 mod held;
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ use crate::api::{
     http::{ForceUnlock, GetLock, TryLockAlpha1, UnlockAlpha1},
     messages::{LockBody, LockStatus},
 };
+use health::HealthCheck;
 use held::{LockedCommand, Requeue};
 use outrigger_command::{
     Context, Outcome,
@@ -96,6 +98,7 @@ enum LockCommand {
 ///
 /// Of several processes started with it, one runs the command; when that process dies, hangs or is cut off, the next
 /// takes over within the lock's TTL. A process that loses the lock stops its command and queues again.
+/// So does one whose command fails its health check.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ElectArgs {
     #[command(flatten)]
@@ -112,6 +115,8 @@ struct HoldingArgs {
     /// TTL of the lock: it is renewed after a third of it, and others wait this long for a holder that has died.
     #[arg(long, value_name = "TIME", value_parser = seconds, default_value = "15s")]
     ttl: Duration,
+    #[command(flatten)]
+    health: HealthCheck,
     #[command(flatten)]
     target: TargetArgs,
     /// The command. It finds the fencing token in OUTRIGGER_FENCING_TOKEN.
@@ -140,7 +145,15 @@ impl HoldingArgs {
             .first()
             .map_or("", |program| program.rsplit('/').next().unwrap_or(program));
         let owner = self.owner.unwrap_or_else(|| format!("{name}-{}", std::process::id()));
-        Ok(LockedCommand { lock_name, owner, ttl: self.ttl, wait, requeue, command: self.command })
+        Ok(LockedCommand {
+            lock_name,
+            owner,
+            ttl: self.ttl,
+            wait,
+            requeue,
+            command: self.command,
+            health: self.health,
+        })
     }
 }
 

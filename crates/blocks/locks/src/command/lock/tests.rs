@@ -2,6 +2,7 @@
 
 use super::{
     LockName,
+    health::HealthCheck,
     held::{LockedCommand, Requeue},
 };
 use outrigger_command::client::Client;
@@ -51,7 +52,8 @@ async fn take(requeue: Requeue, responses: Vec<(u16, &'static str)>) -> Result<u
     let owner = "o".to_owned();
     let ttl = Duration::from_secs(5);
     let command = Vec::new();
-    let holding = LockedCommand { lock_name, owner, ttl, wait: None, requeue, command };
+    let health = HealthCheck::default();
+    let holding = LockedCommand { lock_name, owner, ttl, wait: None, requeue, command, health };
     let taken = holding.take(&client, &*world);
     let taken = within(&*world, Deadline::after(&*world, Duration::from_secs(30)), taken).await;
     let taken = taken.expect("there is an answer for every request");
