@@ -104,7 +104,8 @@ impl Node {
         }
     }
 
-    async fn finish_calls_to(&self, sidecars: &[Arc<Sidecar>], deadline: Deadline) {
+    /// The same for the calls to `sidecars` alone.
+    pub async fn finish_calls_to(&self, sidecars: &[Arc<Sidecar>], deadline: Deadline) {
         let mut quiet = 0;
         while quiet < 2 && !deadline.expired(self.world.mono()) {
             quiet = if sidecars.iter().all(|sidecar| sidecar.calls() == 0) { quiet + 1 } else { 0 };

@@ -15,6 +15,7 @@ use outrigger_settings::{
     app::AppSettings,
     node::{ComponentsMode, NodeSettings},
     read_environment, row,
+    watchdog::WatchdogSettings,
 };
 use std::{
     collections::BTreeMap,
@@ -52,10 +53,21 @@ pub(crate) struct AppLaunch {
     pub(crate) settings: AppSettings,
     /// Its process; `None` when it is started elsewhere.
     pub(crate) command: Option<Command>,
+    /// When its process is restarted although it has not exited.
+    pub(crate) watchdog: Watchdog,
     /// Where its output goes.
     pub(crate) output: LogDestination,
     /// Where its log files go.
     pub(crate) logs_dir: PathBuf,
+}
+
+/// Whether an app is restarted when it hangs or uses too much memory.
+#[derive(Clone, Debug)]
+pub(crate) enum Watchdog {
+    Off,
+    On(WatchdogSettings),
+    /// The settings ask for it, but the app is started elsewhere.
+    WithoutProcess,
 }
 
 /// Keys of per-app settings, whose flags have no effect together with a run file.
@@ -77,8 +89,10 @@ pub(crate) const PER_APP_KEYS: [&str; 10] = [
 /// # Errors
 /// When a setting is out of range.
 pub(crate) fn sidecar(layers: &Layers, environment: &Environment) -> Result<Launch, Failure> {
+    let settings = AppSettings::read(layers, &default_id(), false)?;
     let app = AppLaunch {
-        settings: AppSettings::read(layers, &default_id(), false)?,
+        watchdog: watchdog(layers, &settings.id, None)?,
+        settings,
         command: None,
         output: LogDestination::Console,
         logs_dir: PathBuf::new(),
@@ -141,6 +155,7 @@ fn gateway_beside(layers: &Layers, apps: &[AppLaunch]) -> Result<Option<AppLaunc
     Ok(is_free.then(|| AppLaunch {
         settings,
         command: None,
+        watchdog: Watchdog::Off,
         output: LogDestination::Console,
         logs_dir: PathBuf::new(),
     }))
@@ -160,7 +175,8 @@ pub(crate) fn one_app(
     let folder = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("."));
     let logs_dir = logs_dir(&folder);
     let command = process(command, folder, BTreeMap::new());
-    let app = AppLaunch { settings, command, output: LogDestination::Console, logs_dir };
+    let watchdog = watchdog(layers, &settings.id, command.as_ref())?;
+    let app = AppLaunch { settings, command, watchdog, output: LogDestination::Console, logs_dir };
     let node = node_settings(layers, environment, ComponentsMode::Auto)?;
     Ok(Launch { node, apps: vec![app], run_file: None, notices: Vec::new() })
 }
@@ -221,7 +237,23 @@ fn app_from_run_file(layers: &Layers, folder: &Path, app: &App) -> Result<AppLau
     settings.environment = environment;
     settings.folder = app.app_dir.clone();
     let command = process(&app.command, app.app_dir.clone(), app.env.clone());
-    Ok(AppLaunch { settings, command, output: app.app_log, logs_dir: logs_dir(&app.app_dir) })
+    let watchdog = watchdog(&layers, &app.app_id, command.as_ref())?;
+    let logs_dir = logs_dir(&app.app_dir);
+    Ok(AppLaunch { settings, command, watchdog, output: app.app_log, logs_dir })
+}
+
+/// The watchdog of an app. One that is started elsewhere, such as in a debugger, is not refused for its limits.
+fn watchdog(layers: &Layers, app_id: &str, command: Option<&Command>) -> Result<Watchdog, Failure> {
+    if !WatchdogSettings::is_asked_for(layers) {
+        return Ok(Watchdog::Off);
+    }
+    if command.is_none() {
+        return Ok(Watchdog::WithoutProcess);
+    }
+    let settings = WatchdogSettings::read(layers);
+    settings
+        .map(Watchdog::On)
+        .map_err(|failure| failure.why(format!("it applies to the app {app_id}")))
 }
 
 fn process(line: &[String], folder: PathBuf, env: BTreeMap<String, String>) -> Option<Command> {

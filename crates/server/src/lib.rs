@@ -100,7 +100,10 @@ pub use components::{
 pub use deprecated::{Leftover, Queue, Waits};
 pub use errors::Fault;
 pub use from_store::FromStore;
-pub use health::{note_restart, watch_app, watch_outages, watch_standby, watch_store};
+pub use health::{
+    RestartReason, liveness_probe, note_restart, report_restart, report_stall, watch_app,
+    watch_outages, watch_standby, watch_store,
+};
 pub use host::{
     Host, HostParts, HostState, Shutdown,
     attributes::AppMetadata,

@@ -220,6 +220,17 @@ pub static CATALOGUE: &[Setting] = &[
     number("app.health.threshold", "app-health-threshold")
         .default("3")
         .help("Failed probes in a row that make the app unhealthy."),
+    seconds("app.hang-timeout", "app-hang-timeout")
+        .between("1s", "24h")
+        .help("Restart an app that `run` has started if no liveness probe succeeds for this long; off when unset."),
+    seconds("app.start-timeout", "app-start-timeout")
+        .default("5m")
+        .between("1s", "24h")
+        .help("Takes the place of --app-hang-timeout until the app's first successful probe."),
+    text("app.liveness-path", "app-liveness-path")
+        .help("Path of the liveness probe, which must respond with 2xx; when unset, any response to the health check counts."),
+    bytes("app.max-memory", "app-max-memory")
+        .help("Restart an app that `run` has started if its processes use more memory than this; off when unset."),
     list("app.disable-init-endpoints", "disable-init-endpoints")
         .help("Start-up probes to skip: config, subscribe."),
     number("app.weight", "app-weight")

@@ -20,6 +20,7 @@
 //! | `flags`, `sources`, `layers`, `origin` | reading the command line, the variables and the file |
 //! | `typos`, `secrets` | noticing a secret that does not arrive |
 //! | `app`, `node` | the typed views; `backups`, `cluster`, `console`, `feed`, `pod` and `store` are sections of `node` |
+//! | `watchdog` | the typed view of the limits on an app's process |
 //! | `listen`, `ports` | a port as it is configured, and which port is then bound |
 //!
 //! The invariant: the typed views are data, without a socket, clock or client. Two equal settings make two equal runtimes.
@@ -45,6 +46,7 @@ mod sources;
 mod store;
 mod strictness;
 mod typos;
+pub mod watchdog;
 
 pub use catalogue::row;
 pub use layers::{Entry, Layers};

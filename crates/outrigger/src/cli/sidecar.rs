@@ -2,10 +2,14 @@
 
 use super::version::VERSION;
 use crate::{
-    launch::{self, Launch},
+    launch::{self, Launch, Watchdog},
     lifecycle::{self, RunOptions},
 };
-use outrigger_command::{Context, Outcome, ProgramName, output};
+use outrigger_command::{
+    Context, Outcome, ProgramName,
+    failure::{Exit, Failure},
+    output,
+};
 use outrigger_kernel::TokioWorld;
 use outrigger_settings::{Layers, flags::Flags, ports::WhenTaken};
 use outrigger_telemetry::logging::{self, LineFormat, LogSettings, Sink};
@@ -52,6 +56,11 @@ pub(super) async fn run(args: SidecarArgs, context: Context, commit: Option<&str
     }
 
     let mut launch = launch::sidecar(&layers, &context.environment)?;
+    if matches!(launch.apps[0].watchdog, Watchdog::WithoutProcess) {
+        let what = "a sidecar cannot restart its app, so it takes no hang timeout or memory limit";
+        return Err(Failure::new("OUTR-0001", Exit::Usage, what)
+            .help("start the app with `outrigger run`, or remove the setting; `outrigger config` shows its source"));
+    }
     // Like Dapr, `daprd` has no default components.
     launch.node.default_components &= !as_daprd;
     launch.node.paths_as_labels = as_daprd;

@@ -13,9 +13,11 @@
 //! The steps are implemented in [`outrigger_node`].
 
 pub(crate) mod app_environment;
+mod app_watchdog;
 mod banner;
 pub(crate) mod pre_stop;
 mod processes;
+mod runtime_watchdog;
 mod supervisor;
 
 use crate::launch::Launch;
@@ -35,6 +37,7 @@ use outrigger_server::Shutdown;
 use outrigger_settings::{node::DataLocation, ports::WhenTaken};
 use outrigger_telemetry::logging::NOTICE;
 use processes::{ProcessEvent, Processes};
+use runtime_watchdog::RuntimeWatchdog;
 use std::{future::pending, process::ExitCode, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
@@ -76,6 +79,7 @@ pub(crate) async fn run(
         drop(world.spawn("orphans", Box::pin(orphans)));
     }
     let pre_stop = pre_stop::Listener::bind(&options.environment)?;
+    let watchdog = RuntimeWatchdog::start(&options.environment, Arc::clone(&world) as _)?;
 
     // A standby waits in its start for as long as all is well, so its stop is no failure.
     let may_stop_early = options.as_daprd || matches!(launch.node.data, DataLocation::Database(_));
@@ -86,6 +90,8 @@ pub(crate) async fn run(
         }
     };
 
+    watchdog.started(&runtime.sidecars);
+
     let reason = tokio::select! {
         reason = runtime.until_shutdown(Some(&mut signals)) => reason,
         () = pre_stop.called() => {
@@ -93,6 +99,7 @@ pub(crate) async fn run(
             return Ok(runtime.stop_with_app(reason, Some(&mut signals)).await);
         }
     };
+    watchdog.stopping();
     tokio::select! {
         code = runtime.stop(reason) => Ok(code),
         _ = signals.end() => {
@@ -178,7 +185,7 @@ pub(crate) async fn start(
         banner::as_dapr(launch, &sidecars);
     }
 
-    let processes = Processes::start(launch, &sidecars, &options, world)?;
+    let processes = Processes::start(launch, &node, &sidecars, &options, world)?;
     let mut ready_line = if options.as_dapr { banner::dapr_ready_line(launch) } else { None };
     if sidecars.iter().all(|sidecar| sidecar.finds_port()) {
         // Print it before the app's first line. If an app has a configured port, the line waits until it listens.

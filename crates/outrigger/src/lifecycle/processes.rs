@@ -5,7 +5,7 @@ use super::{
     app_environment::{log, prefix, with_environment},
     supervisor::{AppSlot, Supervisor, SupervisorEvent},
 };
-use crate::launch::Launch;
+use crate::launch::{Launch, Watchdog};
 use futures_util::future::join_all;
 use outrigger_command::{
     failure::Failure,
@@ -14,7 +14,8 @@ use outrigger_command::{
 };
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{Node, Sidecar};
-use outrigger_settings::catalogue::withheld_variables;
+use outrigger_settings::{catalogue::withheld_variables, watchdog::WatchdogSettings};
+use outrigger_telemetry::logging::NOTICE;
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -45,6 +46,7 @@ impl Processes {
     /// Starts every app that has a command, and waits in the background for the ports of the others.
     pub(super) fn start(
         launch: &Launch,
+        node: &Arc<Node>,
         sidecars: &[Arc<Sidecar>],
         options: &RunOptions,
         world: &Arc<TokioWorld>,
@@ -65,6 +67,15 @@ impl Processes {
             };
             slots.push(slot.clone());
 
+            let watchdog = match &app.watchdog {
+                Watchdog::On(settings) => settings.clone(),
+                Watchdog::Off => WatchdogSettings::default(),
+                Watchdog::WithoutProcess => {
+                    let name = sidecar.app_id();
+                    tracing::warn!(target: NOTICE, "{name} has no command, so no hang timeout or memory limit applies to it");
+                    WatchdogSettings::default()
+                }
+            };
             let Some(command) = &app.command else {
                 let find = discover(Arc::clone(sidecar), Arc::clone(world));
                 drop(world.spawn("app discovery", Box::pin(find)));
@@ -89,6 +100,8 @@ impl Processes {
                 stop: slot.stop.subscribe(),
                 slot,
                 restart: options.restart,
+                watchdog,
+                node: Arc::clone(node),
                 as_dapr: options.as_dapr,
                 sender: sender.clone(),
                 world: Arc::clone(world),

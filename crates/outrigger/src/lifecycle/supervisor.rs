@@ -1,13 +1,14 @@
 //! The task that supervises the process of one app: it finds its port, notices its end, and starts it again.
 
+use super::app_watchdog::{Violation, until_violation};
 use outrigger_command::{
     dapr_output::{self, Mark},
-    supervise::{AppPort, Command, ExitInfo, LogForwarder, Process, wait_for_port},
+    supervise::{AppPort, Command, ExitInfo, IfStopped, LogForwarder, Process, wait_for_port},
 };
-use outrigger_kernel::{TokioWorld, World};
-use outrigger_node::Sidecar;
-use outrigger_server::note_restart;
-use outrigger_settings::catalogue::withheld_variables;
+use outrigger_kernel::{Deadline, TokioWorld, World};
+use outrigger_node::{Node, Sidecar};
+use outrigger_server::{RestartReason, note_restart, report_restart};
+use outrigger_settings::{catalogue::withheld_variables, watchdog::WatchdogSettings};
 use outrigger_telemetry::logging::NOTICE;
 use outrigger_work::LoopBackoff;
 use std::{
@@ -84,7 +85,10 @@ pub(super) struct Supervisor {
     pub(super) command: Command,
     pub(super) log: Arc<LogForwarder>,
     pub(super) slot: AppSlot,
+    /// Whether an app that has exited by itself is started again.
     pub(super) restart: bool,
+    pub(super) watchdog: WatchdogSettings,
+    pub(super) node: Arc<Node>,
     pub(super) as_dapr: bool,
     pub(super) sender: mpsc::Sender<SupervisorEvent>,
     pub(super) stop: watch::Receiver<Option<Duration>>,
@@ -96,20 +100,40 @@ impl Supervisor {
         let mut backoff = LoopBackoff::new(RESTART_MIN, RESTART_MAX);
         loop {
             let began = self.world.mono();
-            let ending = match self.run_once(&mut process).await {
-                RunEnd::Ended(ending) => ending,
+            let violation = match self.run_once(&mut process).await {
                 RunEnd::Stopped(ending) => return self.end(ending, ExitCause::Requested).await,
+                RunEnd::Ended(ending) if !self.restart => {
+                    self.slot.sidecar.detach();
+                    self.report_exit(ending);
+                    return self.end(ending, ExitCause::Spontaneous).await;
+                }
+                RunEnd::Ended(_) => None,
+                RunEnd::Violated(violation) => Some(violation),
             };
-            self.slot.sidecar.detach();
-            self.slot.pid.store(0, Ordering::Release);
-            if !self.restart {
-                self.report_exit(ending);
-                return self.end(ending, ExitCause::Spontaneous).await;
-            }
-
-            if self.world.mono().since(began) > RECOVERED {
+            // The time in which an app has hung is no sign that it had recovered.
+            let downtime = violation.as_ref().map_or(Duration::ZERO, Violation::downtime);
+            if self.world.mono().since(began).saturating_sub(downtime) > RECOVERED {
                 backoff.reset();
             }
+
+            let mut stop = self.stop.clone();
+            let ending = tokio::select! {
+                ending = self.clear_away(&mut process, violation.as_ref()) => ending,
+                grace = stop_requested(&mut stop) => {
+                    let ending = process.stop(grace).await;
+                    drop(process);
+                    return self.end(ending, ExitCause::Requested).await;
+                }
+            };
+            // Not earlier: its actors and events now pass to other instances, and the old process must not work on them still.
+            self.slot.sidecar.detach();
+            self.slot.pid.store(0, Ordering::Release);
+
+            let (reason, cause) = match violation {
+                Some(violation) => (violation.reason(), format!("it {violation}")),
+                None => (RestartReason::Exit, format!("it ended with {ending}")),
+            };
+            report_restart(self.slot.sidecar.host(), reason, cause);
             process = match self.restart_process(ending, &mut backoff).await {
                 Some(process) => process,
                 None => return self.end(ending, ExitCause::Requested).await,
@@ -118,11 +142,13 @@ impl Supervisor {
         }
     }
 
-    /// Waits until the process exits or is stopped, and meanwhile detects its port.
+    /// Waits until the process exits, is stopped or violates a limit, and meanwhile detects its port.
     async fn run_once(&mut self, process: &mut Process) -> RunEnd {
         self.changed().await;
         let port = self.slot.sidecar.wanted_port(process.pid());
         let mut listening = pin!(wait_for_port(&port, &*self.world));
+        let host = Arc::clone(self.slot.sidecar.host());
+        let mut violated = pin!(until_violation(&self.watchdog, &host, process.pid()));
         let mut detecting = true;
         let mut late = self.world.sleep(LATE);
         let mut reported = false;
@@ -131,6 +157,7 @@ impl Supervisor {
                 biased;
                 ending = process.wait() => return RunEnd::Ended(ending),
                 grace = stop_requested(&mut self.stop) => return RunEnd::Stopped(process.stop(grace).await),
+                violation = &mut violated => return RunEnd::Violated(violation),
                 () = &mut late, if detecting && !reported => {
                     reported = true;
                     if let AppPort::Known { host, port } = &port {
@@ -147,6 +174,22 @@ impl Supervisor {
         }
     }
 
+    /// Ends all processes of the app, so that the next one does not run beside them.
+    async fn clear_away(&self, process: &mut Process, violation: Option<&Violation>) -> ExitInfo {
+        let Some(violation) = violation else { return process.kill_tree().await };
+        let name = self.slot.sidecar.app_id();
+        tracing::warn!(target: NOTICE, "{name} {violation}; stopping it");
+
+        let grace = self.node.settings().grace;
+        let deadline = Deadline::after(&*self.world, grace);
+        if let Violation::Memory { .. } = violation {
+            // The app still works, and if it exits at once on SIGTERM, it drops its calls.
+            let sidecars = std::slice::from_ref(&self.slot.sidecar);
+            self.node.finish_calls_to(sidecars, Deadline::after(&*self.world, grace / 2)).await;
+        }
+        process.stop_tree(deadline.remaining(self.world.mono()), IfStopped::Continue).await
+    }
+
     async fn restart_process(
         &mut self,
         ending: ExitInfo,
@@ -156,7 +199,6 @@ impl Supervisor {
             let name = self.slot.sidecar.app_id();
             let pause = backoff.fail();
             tracing::warn!(target: NOTICE, "{name} ended with {ending}; starting it again in {pause:?}");
-            note_restart(self.slot.sidecar.host(), format!("it ended with {ending}"));
             tokio::select! {
                 () = self.world.sleep(pause) => {}
                 _ = stop_requested(&mut self.stop) => return None,
@@ -166,7 +208,10 @@ impl Supervisor {
             let world = Arc::clone(&self.world) as _;
             match Process::start(&self.command, &withheld_variables(), log, world) {
                 Ok(process) => return Some(process),
-                Err(failure) => tracing::error!(target: NOTICE, "{failure}"),
+                Err(failure) => {
+                    tracing::error!(target: NOTICE, "{failure}");
+                    note_restart(self.slot.sidecar.host(), format!("it ended with {ending}"));
+                }
             }
         }
     }
@@ -204,6 +249,8 @@ impl Supervisor {
 enum RunEnd {
     Ended(ExitInfo),
     Stopped(ExitInfo),
+    /// The process still runs.
+    Violated(Violation),
 }
 
 /// Waits for a stop request, and returns its grace period. Cancel-safe.

@@ -25,3 +25,4 @@ mod run;
 mod settings;
 mod sidecar;
 mod telemetry;
+mod watchdog;

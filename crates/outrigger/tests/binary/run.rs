@@ -4,7 +4,7 @@ use crate::harness::{Sandbox, eventually, free_port, get, http, set, stderr, std
 use nix::sys::signal::Signal;
 
 /// A small Python server: responds 200 unless the body contains "bad", and prints each request.
-const SERVER: &str = r#"
+pub(crate) const SERVER: &str = r#"
 import http.server, os, sys
 class H(http.server.BaseHTTPRequestHandler):
     def answer(self):

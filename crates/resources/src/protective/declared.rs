@@ -237,6 +237,8 @@ const CONFIG_NAMES: &[&str] = &[
     "daprConfig",
 ];
 
+const MEMORY_NAMES: &[&str] = &["maxMemory", "maxMemoryRestart", "memoryLimit", "appMemoryLimit"];
+
 const RUN: &[Setting] = &[
     text("common.configFilePath", "config.yaml").mistaken_for(CONFIG_NAMES),
     text("apps[].configFilePath", "config.yaml").mistaken_for(CONFIG_NAMES),
@@ -246,6 +248,14 @@ const RUN: &[Setting] = &[
     optional("apps[].resourcesPaths", "[resources]"),
     text("common.idempotencyKeys", "true"),
     text("apps[].idempotencyKeys", "true"),
+    text("common.appHangTimeout", "30s").mistaken_for(&["hangTimeout"]),
+    text("apps[].appHangTimeout", "30s").mistaken_for(&["hangTimeout"]),
+    text("common.appStartTimeout", "10m").mistaken_for(&["startTimeout", "appStartupTimeout"]),
+    text("apps[].appStartTimeout", "10m").mistaken_for(&["startTimeout", "appStartupTimeout"]),
+    text("common.appLivenessPath", "/livez").mistaken_for(&["livenessPath"]),
+    text("apps[].appLivenessPath", "/livez").mistaken_for(&["livenessPath"]),
+    text("common.appMaxMemory", "512Mi").mistaken_for(MEMORY_NAMES),
+    text("apps[].appMaxMemory", "512Mi").mistaken_for(MEMORY_NAMES),
 ];
 
 /// The protective fields of a kind of document.

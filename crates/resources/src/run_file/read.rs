@@ -41,7 +41,7 @@ const APP_ONLY: [Row; 9] = [
 ];
 
 /// The fields that `common` and every app may have.
-const SHARED: [Row; 14] = [
+const SHARED: [Row; 18] = [
     ("idempotencyKeys", "app.idempotency-keys", Shape::Switch),
     ("appProtocol", "app.protocol", Shape::Protocol),
     ("appSSL", "app.ssl", Shape::Switch),
@@ -51,6 +51,10 @@ const SHARED: [Row; 14] = [
     ("appHealthProbeInterval", "app.health.interval", COUNT),
     ("appHealthProbeTimeout", "app.health.timeout", COUNT),
     ("appHealthThreshold", "app.health.threshold", COUNT),
+    ("appHangTimeout", "app.hang-timeout", Shape::Text),
+    ("appStartTimeout", "app.start-timeout", Shape::Text),
+    ("appLivenessPath", "app.liveness-path", Shape::Text),
+    ("appMaxMemory", "app.max-memory", Shape::Text),
     ("logLevel", "log.level", Shape::Text),
     ("enableApiLogging", "api.logging", Shape::Switch),
     ("enableProfiling", "profiling.enabled", Shape::Switch),

@@ -12,6 +12,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod watchdog;
 
 pub use crate::{components::probe::Probe, host::readiness::Health};
 pub use app::{note_restart, watch_app};
@@ -21,6 +22,7 @@ pub use probes::{watch_standby, watch_store};
 pub use problems::is_store_full;
 pub(crate) use problems::problems;
 pub(crate) use traffic::{called, not_reached};
+pub use watchdog::{RestartReason, liveness_probe, report_restart, report_stall};
 
 use crate::{Components, Host};
 use futures_util::future::join;

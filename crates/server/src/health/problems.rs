@@ -37,6 +37,7 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
         })
         .chain(super::store::problems(host))
         .chain(super::app::problem(host))
+        .chain(super::watchdog::problems(host))
         .collect()
 }
 

@@ -2,6 +2,7 @@
 
 use super::{CompanionError, PROGRAM, catalog::names_in};
 use outrigger_kernel::{Deadline, World, within};
+use outrigger_platform::ServiceManager;
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fmt,
@@ -44,6 +45,7 @@ impl Launch {
         environment.extend(variables);
         environment.retain(|name: &String, _| {
             !PRIVATE_VARIABLES.iter().any(|prefix| name.starts_with(prefix))
+                && !ServiceManager::VARIABLES.contains(&name.as_str())
         });
         Self { program, environment, folder: Path::new(".").join(folder) }
     }

@@ -19,6 +19,7 @@ const POLICY: LabelNames<5> =
     of_component(["flow_direction", "name", "policy", "status", "target"]);
 const DECISION: LabelNames<3> = of_component(["flow_direction", "reason", "target"]);
 const OUTCOME: LabelNames<1> = plain(["outcome"]);
+const REASON: LabelNames<1> = plain(["reason"]);
 const ERROR: LabelNames<2> = plain(["category", "error_code"]);
 
 crate::families! {
@@ -33,6 +34,8 @@ crate::families! {
     client_received_bytes: Histograms<0> = "dapr_http_client_received_bytes", APP, size_bytes, "Bodies received from the app, of known length";
     probes: Counters<1> = "dapr_http_healthprobes_completed_count", STATUS, "Health probes of the app";
     probe_latency: Histograms<1> = "dapr_http_healthprobes_roundtrip_latency", STATUS, latency_ms, "Health probes of the app, in milliseconds";
+    app_restarts: Counters<1> = "outrigger_app_restarts_total", REASON, "Restarts of an app that `outrigger run` has started, by reason: exit, hang, start or memory";
+    stalls: Counters<0> = "outrigger_runtime_stalls_total", APP, "Times that the runtime has run none of its tasks for five seconds or more";
     grpc_completed: Counters<2> = "dapr_grpc_io_server_completed_rpcs", GRPC_SERVER, "gRPC calls answered";
     grpc_latency: Histograms<2> = "dapr_grpc_io_server_server_latency", GRPC_SERVER, latency_ms, "gRPC calls, in milliseconds";
     grpc_client_completed: Counters<2> = "dapr_grpc_io_client_completed_rpcs", GRPC_CLIENT, "gRPC calls to the app answered";
@@ -55,6 +58,16 @@ crate::families! {
 }
 
 impl super::AppMetrics {
+    /// Counts a restart of the app's process.
+    pub(crate) fn restarted(&self, reason: &'static str) {
+        self.families::<Families>().app_restarts.of(self.labels(), [reason.into()]).add(1);
+    }
+
+    /// Counts a stall of the runtime.
+    pub(crate) fn stalled(&self) {
+        self.families::<Families>().stalls.of(self.labels(), []).add(1);
+    }
+
     /// Counts a request with an idempotency key.
     pub(crate) fn keyed(&self, outcome: &'static str) {
         self.families::<Families>().idempotency.of(self.labels(), [outcome.into()]).add(1);
