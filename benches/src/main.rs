@@ -48,13 +48,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 56] = [
+const MEASURES: [(&str, Measure); 57] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
     ("testkit", measure::testkit::run),
     ("check", measure::check::run),
     ("idle", measure::idle::run),
+    ("watchdog", measure::watchdog::run),
     ("reads", measure::reads::run),
     ("recording", measure::recording::run),
     ("writes", measure::writes::run),

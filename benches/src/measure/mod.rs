@@ -47,6 +47,7 @@ pub(crate) mod start;
 pub(crate) mod tail;
 pub(crate) mod tenants;
 pub(crate) mod testkit;
+pub(crate) mod watchdog;
 mod workflow_peers;
 pub(crate) mod workflows;
 pub(crate) mod writes;
