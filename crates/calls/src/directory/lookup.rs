@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The first call to an app waits for the first lookup; later calls use the cached result. A name that is not called
-//! for [`LookupSettings::idle_for`] is evicted, and so is the least recently called one when the cache is full.
+//! for [`LookupSettings::idle_for`] is evicted unless its source is down, and so is the least recently called one when
+//! the cache is full.
 //!
 //! The invariant: an instance that was found stays callable until its source says that it is gone. A source that is
 //! down, or a failed reconnect, removes nothing.
@@ -231,7 +232,9 @@ impl Lookup {
         let now = self.world.mono();
         let mut cache = self.cache.lock();
         let idle = |app: &ResolvedApp| now.since(Mono(app.used.load(Ordering::Relaxed)));
-        let idle = cache.extract_if(|_, app| idle(app) >= self.settings.idle_for);
+        let idle = cache.extract_if(|_, app| {
+            idle(app) >= self.settings.idle_for && !app.discovery.outlasts_outage()
+        });
         let (keys, gone): (Vec<_>, Vec<_>) = idle.unzip();
         let empty = cache.is_empty();
         if empty {
@@ -446,6 +449,10 @@ impl ConnectedSource {
 impl Source<EndpointChannel> for ConnectedSource {
     fn find(&self) -> BoxFuture<'_, Result<Found<EndpointChannel>, FindError>> {
         Box::pin(self.look())
+    }
+
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        self.source.changed()
     }
 }
 

@@ -11,6 +11,7 @@
 //! One lookup runs at a time, in its own task; readers take the current set and never wait. A set that was not read
 //! since it was found is not refreshed: the next reader gets it as it is and triggers the lookup. So an unused name
 //! costs nothing, and the first call after a long idle time may get an old set, which load balancing tolerates.
+//! A source that knows better [says so](Source::changed).
 //!
 //! **Empty sets.** An empty result replaces a non-empty set only when it comes twice in a row, a second apart; a single
 //! one more often means that the source has just started. An empty set is valid for 5 s at most, since endpoints may
@@ -150,6 +151,12 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Discovery<A> {
         self.inner.has_endpoints()
     }
 
+    /// Whether the set has endpoints that its source could not supply again now. This does not count as a use.
+    pub(crate) fn outlasts_outage(&self) -> bool {
+        let set = self.inner.set.load();
+        set.stale.is_some() && !set.endpoints.is_empty()
+    }
+
     /// Marks the set as used, for callers that hold a copy: an unused set is not refreshed.
     pub fn used(&self) {
         // Read before writing, so that callers of a busy target do not contend for the flag.
@@ -267,12 +274,21 @@ impl<A: Clone + PartialEq + Send + Sync + 'static> Inner<A> {
         Duration::try_from_secs_f64(jitter).unwrap_or(duration)
     }
 
-    /// Waits until the set has expired and was used, or a refresh is requested.
+    /// Waits until the set has expired and was used, a refresh is requested, or the source reports a change.
     async fn wait_for_expiry(&self, valid_for: Option<Duration>) {
         let began = self.world.mono();
         let expiry = valid_for.map(|valid_for| Deadline(began.plus(valid_for)));
         // A requested refresh waits too: sources are not queried more often than this.
         self.world.sleep(self.settings.valid_min).await;
+        tokio::select! {
+            biased;
+            () = self.until_needed(expiry) => {}
+            () = self.source.changed() => {}
+        }
+    }
+
+    /// Waits until `expiry` has passed and the set was used, or a refresh is requested.
+    async fn until_needed(&self, expiry: Option<Deadline>) {
         while !self.refresh.swap(false, SeqCst) {
             match expiry {
                 Some(expiry) if expiry.expired(self.world.mono()) => {

@@ -10,6 +10,11 @@ pub const ENDPOINTS_MAX: usize = 1_000;
 pub trait Source<A = EndpointAddress>: fmt::Debug + Send + Sync {
     /// The current endpoints. An empty set means that there are none, an error that the lookup failed.
     fn find(&self) -> BoxFuture<'_, Result<Found<A>, FindError>>;
+
+    /// Waits until the last result may be out of date. It is then looked up again, even if nobody has used it.
+    fn changed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// The result of a lookup.

@@ -243,6 +243,24 @@ async fn the_cache_is_bounded_and_evicts_idle_names() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_name_stays_while_its_source_is_down() {
+    let settings =
+        LookupSettings { idle_for: Duration::from_secs(60), ..LookupSettings::default() };
+    let fixture = fixture(settings, true);
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
+    fixture.find("cart").await.unwrap();
+    fixture.known.set_result("cart.prod", Err("down"));
+    fixture.find("cart").await.unwrap();
+
+    fixture.seconds(600).await;
+    assert_eq!(ports(&fixture.find("cart").await.unwrap()), [1]);
+
+    fixture.known.set_result("cart.prod", Ok(vec![endpoint(1)]));
+    fixture.seconds(600).await;
+    assert!(fixture.directory.apps().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_id_alone_finds_an_app_of_another_namespace_on_this_machine() {
     let fixture = fixture(LookupSettings::default(), true);
     let own = channel(&fixture.world, 8);
