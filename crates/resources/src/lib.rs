@@ -55,6 +55,7 @@ mod document;
 mod fields;
 pub mod gateway;
 mod http_endpoint;
+mod instance_variables;
 mod issue;
 pub mod json;
 mod leaves;

@@ -8,6 +8,7 @@ use crate::{
     },
     document,
     fields::Report,
+    instance_variables::Deferred,
     issue::{Issue, Origin, Severity},
     mention::{Mention, Noun},
     resolve::EnvReader,
@@ -248,6 +249,7 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
 
     // Files that were joined have a byte order mark where each began.
     let text = text.replace("\n\u{feff}", "\n");
+    let deferred = if env.is_some() { Deferred::find(&text) } else { Deferred::default() };
     let mut unset = BTreeSet::new();
     let mut expand = |text: &str, position: Position| {
         let env = env?;
@@ -255,6 +257,9 @@ pub(crate) fn trees(report: &mut Report, source: &[u8], env: Option<&EnvReader<'
             return None;
         }
         Some(expanded(text, &mut |name| {
+            if deferred.keeps(position, name) {
+                return format!("${{{name}}}");
+            }
             env(name).unwrap_or_else(|| {
                 unset.insert((position, name.to_owned()));
                 String::new()
