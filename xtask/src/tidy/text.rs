@@ -24,6 +24,7 @@ const FOREIGN_WORD_HOMES: &[&str] = &[
     "crates/controller/",
     "crates/kubernetes/",
     "crates/connectors/",
+    "crates/consul/",
     "crates/blocks/cryptography/",
     "crates/blocks/secrets/",
     "xtask/src/tools.rs",
