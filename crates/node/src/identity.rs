@@ -18,7 +18,7 @@ use outrigger_settings::{
     node::{DataLocation, IdentitySource},
     ports::{WhenTaken, bind},
 };
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 impl Node {
     /// Obtains the identities of this process's apps, and serves other hosts. Does nothing if identities are disabled.
@@ -57,6 +57,7 @@ impl Node {
         let identities =
             identities.start(listeners, &self.directory, &self.invoker, self.settings.grace);
         drop(self.identities.set(identities));
+        self.peer_listener.get_or_init(|| SocketAddr::new(settings.address, port));
         Ok(())
     }
 

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | open the store | `start/`, with `engines/`; `home` and `namespace` find this process's range of it |
 //! | add each app | `start/app.rs` reads its `resources`, or chooses its `pod_resources/` from the `feed/`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
-//! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials` |
+//! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials`; `consul` registers the apps |
 //! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer on the `command_socket` |
 //! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner, with answers from the `siblings` |
 //! | stop | `shutdown` |
@@ -31,6 +31,7 @@ pub mod cluster;
 pub mod command_socket;
 mod components;
 mod console;
+mod consul;
 mod deleted_folder;
 mod dry_run;
 mod engines;
@@ -95,6 +96,7 @@ use outrigger_telemetry::traces::Exporters;
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     fmt,
+    net::SocketAddr,
     path::PathBuf,
     sync::{Arc, OnceLock},
 };
@@ -130,6 +132,8 @@ pub struct Node {
     registered: watch::Sender<u64>,
     /// The identities of the apps for other hosts, if enabled.
     identities: OnceLock<Identities>,
+    /// Where other hosts call them.
+    peer_listener: OnceLock<SocketAddr>,
     /// The pluggable components of this machine.
     sockets: Sockets,
     /// Cancelled before the store is closed, which is no outage. It also stops the console.

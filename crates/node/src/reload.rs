@@ -24,7 +24,6 @@ use outrigger_changes::{POSTPONED, handover, leftovers};
 use outrigger_command::failure::Failure;
 use outrigger_gateway::Gateway;
 use outrigger_kernel::World;
-use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{Body, Configuration, FilesVersion, Issue, Resource, type_catalog};
 use outrigger_server::{
     Components, Host,
@@ -300,7 +299,7 @@ fn watch(folders: &BTreeSet<PathBuf>, trigger: &Arc<Notify>) -> Option<Recommend
 }
 
 /// Returns whether a change was refused that may succeed later.
-async fn refresh_all(node: &Node, apps: &mut [Applied], version: &FilesVersion) -> bool {
+async fn refresh_all(node: &Arc<Node>, apps: &mut [Applied], version: &FilesVersion) -> bool {
     let mut is_postponed = false;
     let errors_of_check = node.check_before_reload();
     // Merge the identical notices of apps that share a folder.
@@ -348,9 +347,9 @@ fn list_failure(node: &Node, host: &Host, code: &str) -> Reported {
 }
 
 /// Updates what the apps of the node share.
-fn finish(node: &Node) {
+fn finish(node: &Arc<Node>) {
     node.merge_endpoints();
-    if let Err(failure) = node.resolve_names() {
+    if let Err(failure) = node.resolve_names().and_then(|()| node.register_with_consul()) {
         let text = "name resolution not reloaded, the old one stays in force";
         Notice { code: Some(failure.code()), text: format!("{text}:\n{failure}") }.log();
     }
@@ -412,7 +411,7 @@ async fn refresh(
         applied.sockets = sockets_before;
         return Ok(None);
     }
-    Resolution::read(&configuration, &node.world)?;
+    node.check_resolution(&applied.sidecar, &configuration)?;
 
     let prepared = Box::pin(prepare(node, applied, loaded, configuration, issues)).await?;
     // Building has read the files that routes refer to, and waiting for queues takes a while.

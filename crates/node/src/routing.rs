@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 impl Node {
     /// Applies the configured name resolution for apps of other hosts. If it is unchanged, cached results are kept.
-    pub(crate) fn resolve_names(&self) -> Result<(), Failure> {
+    pub(crate) fn resolve_names(self: &Arc<Self>) -> Result<(), Failure> {
         let sidecars = self.sidecars().clone();
         let configurations =
             sidecars.iter().map(|sidecar| sidecar.host().configuration.load_full());
@@ -21,10 +21,13 @@ impl Node {
             return Ok(());
         }
 
-        let read = Resolution::read(&chosen, &self.world)?;
+        let read = Resolution::read(&chosen, &self.environment, &self.world)?;
         present.clone_from(&chosen.name_resolution);
         drop(present);
         self.directory.set_lookup(read.lookup);
+        if let Some(consul) = &read.consul {
+            self.report_lookups(consul);
+        }
         self.notice(read.notices.into_iter().map(Notice::plain));
         Ok(())
     }

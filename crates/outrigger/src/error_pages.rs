@@ -197,8 +197,8 @@ const OURS: &[Code] = &[
     page(
         "OUTR-0032",
         "name resolution cannot be used",
-        "`spec.nameResolution` of the configuration names a component that this runtime does not have, or its settings are invalid.",
-        "See the reason given and docs/reference/name-resolution.md. Without `nameResolution`, apps of this machine are found; apps of other hosts are found by `static`, `structuredformat`, `dns` or `kubernetes`.",
+        "`spec.nameResolution` of the configuration names a component that this runtime does not have, or its settings are invalid. Or an app is to be registered with Consul, but other hosts could not reach it.",
+        "See the reason given and docs/reference/name-resolution.md. Without `nameResolution`, apps of this machine are found; apps of other hosts are found by `static`, `structuredformat`, `dns`, `kubernetes` or `consul`.",
     ),
     page(
         "OUTR-0033",

@@ -14,7 +14,6 @@ use crate::{
 use outrigger_changes::{Occasion, Plan, Rule};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kubernetes::feed::key;
-use outrigger_policies::resolution::Resolution;
 use outrigger_resources::{Configuration, Issue, Severity};
 use outrigger_server::Components;
 use outrigger_settings::app::AppSettings;
@@ -62,7 +61,7 @@ pub(crate) fn read(
     }
 
     let (configuration, issues) = resources::configuration(node, app)?;
-    Resolution::read(&configuration, &node.world)?;
+    node.check_resolution_of_pod(&configuration)?;
     Ok(Staged { loaded, configuration, issues })
 }
 

@@ -90,7 +90,11 @@ impl Reloader {
 
     /// Applies all changes that can be applied: first the new ones, then those that were refused before, and last a rebuild
     /// without changes.
-    async fn converge(&mut self, node: &Node, sets: &mut watch::Receiver<Option<Arc<Received>>>) {
+    async fn converge(
+        &mut self,
+        node: &Arc<Node>,
+        sets: &mut watch::Receiver<Option<Arc<Received>>>,
+    ) {
         self.record(node).await;
         self.aim_at_newest(node, sets).await;
         let mut is_rebuild_due = true;
@@ -171,7 +175,7 @@ impl Reloader {
         sidecar.secrets().has_recovered(&*node.world, &sidecar.host().components.load_full()).await
     }
 
-    async fn apply(&mut self, node: &Node, prepared: Prepared, changes: &[Change]) {
+    async fn apply(&mut self, node: &Arc<Node>, prepared: Prepared, changes: &[Change]) {
         let describe = |change: &Change| {
             format!(
                 "{} {}",

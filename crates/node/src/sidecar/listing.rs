@@ -66,7 +66,7 @@ impl Sidecar {
     }
 
     /// Signals that the app's registry entry has changed.
-    pub(super) fn announce(&self) {
+    pub(crate) fn announce(&self) {
         self.registered.send_modify(|number| *number += 1);
         if let Some(changed) = &self.changed {
             changed.notify_one();

@@ -88,7 +88,11 @@ impl Sidecar {
         })
     }
 
-    fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
         drop(self.world.spawn(name, Box::pin(self.serving.track_future(work))));
     }
 

@@ -112,7 +112,7 @@ async fn first_build(node: &Node, settings: &AppSettings) -> Result<(Staged, Bui
     }
     let (configuration, issues) = resources::configuration(node, settings)?;
     // Validate it before serving, even if another app's name resolution is the one in use.
-    Resolution::read(&configuration, &node.world)?;
+    Resolution::read(&configuration, &node.environment, &node.world)?;
     let loaded = node.resources.read(&settings.resources);
     let built = Box::pin(components::build(node, settings, &configuration, &loaded, None)).await?;
     Ok((Staged { loaded, configuration, issues }, built))

@@ -74,6 +74,7 @@ impl Node {
             // Start from the wall clock, so that after a restart no reader waits on an old number.
             registered: watch::Sender::new(world.wall().0),
             identities: OnceLock::new(),
+            peer_listener: OnceLock::new(),
             put_on_hold: CancellationToken::new(),
             closing: CancellationToken::new(),
             sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),

@@ -401,7 +401,11 @@ async fn resolve(address: &str, layers: &Layers, context: &Context, findings: &m
         return findings.push(failed(group, check, issue.to_string()));
     }
 
-    let lookup = match Resolution::read(&configuration, &(Arc::clone(&context.world) as _)) {
+    let lookup = match Resolution::read(
+        &configuration,
+        &context.environment,
+        &(Arc::clone(&context.world) as _),
+    ) {
         Err(failure) => return findings.push(failed(group, check, failure)),
         Ok(Resolution { lookup: None, .. }) => {
             let hint = "no nameResolution is configured: only apps of this machine are found";

@@ -221,6 +221,7 @@ async fn start_sidecars(
     node.watch_store();
     node.start_identities(when_taken).await?;
     drop(held_port);
+    node.register_with_consul()?;
     node.join_registry().await;
     Ok(sidecars)
 }

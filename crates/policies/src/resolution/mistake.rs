@@ -8,7 +8,7 @@ pub(super) enum Mistake {
     #[error("there is only version v1 of it")]
     Version,
     #[error(
-        "{0} is not supported; use static, structuredformat, dns, nameformat or kubernetes. Services in Consul or a \
+        "{0} is not supported; use static, structuredformat, dns, nameformat, kubernetes or consul. Services in a \
          cloud's service registry can be resolved with dns"
     )]
     Unsupported(String),
@@ -36,6 +36,8 @@ pub(super) enum Mistake {
     Placeholder(String),
     #[error("{0:?} is the same for all apps: {{id}} stands for the app's id")]
     SameForAllApps(String),
+    #[error(transparent)]
+    Consul(#[from] outrigger_consul::SettingsError),
     /// The report of a parser of YAML or of addresses.
     #[error("{0}")]
     Syntax(String),

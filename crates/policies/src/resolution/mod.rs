@@ -6,6 +6,7 @@
 //! | `structuredformat` | in a list that is text or a file, YAML or JSON |
 //! | `dns`, `nameformat` | by A and AAAA, or SRV records of a name made of the app's id |
 //! | `kubernetes` | the same, by the name that a headless service has |
+//! | `consul` | by asking a Consul agent, with which apps can also be registered |
 //! | `mdns`, `sqlite` | on this machine only, which needs nothing |
 //!
 //! The first app of the process whose configuration names a component sets it for all apps.
@@ -22,7 +23,11 @@ use outrigger_calls::{
     Lookup, LookupSettings,
     discovery::{Endpoint, EndpointAddress},
 };
-use outrigger_command::failure::{Exit, Failure};
+use outrigger_command::{
+    Environment,
+    failure::{Exit, Failure},
+};
+use outrigger_consul::Consul;
 use outrigger_kernel::World;
 use outrigger_resources::{Configuration, NameResolution};
 use std::sync::Arc;
@@ -32,13 +37,19 @@ use std::sync::Arc;
 pub struct Resolution {
     /// The lookup of apps on other hosts, if one is configured.
     pub lookup: Option<Arc<Lookup>>,
+    /// The resolver, if it is Consul.
+    pub consul: Option<Consul>,
     /// Notices for the user.
     pub notices: Vec<String>,
 }
 
 impl Resolution {
-    /// Builds the name resolution of `configuration`.
-    pub fn read(configuration: &Configuration, world: &Arc<dyn World>) -> Result<Self, Failure> {
+    /// Builds the name resolution of `configuration`. It contacts nothing yet.
+    pub fn read(
+        configuration: &Configuration,
+        environment: &Environment,
+        world: &Arc<dyn World>,
+    ) -> Result<Self, Failure> {
         let NameResolution { component, version, configuration: given } =
             &configuration.name_resolution;
         let has_cells = ComponentFields::new(given.as_ref())
@@ -62,34 +73,44 @@ impl Resolution {
 
         let mut fields = ComponentFields::new(given.as_ref()).map_err(&fail)?;
         let zone = fields.text("zone").map_err(&fail)?;
+        let cells = fields.take("cells");
+        let mut consul = None;
         let sources = match component.to_ascii_lowercase().trim_start_matches("nameresolution.") {
             "static" => lists::list(&mut fields, world),
             "structuredformat" => lists::structured(&mut fields, world),
             "dns" | "nameformat" => dns::by_name(&mut fields, world),
             "kubernetes" => dns::cluster(&mut fields, world),
+            "consul" | "hashicorp.consul" => {
+                let given = std::mem::take(&mut fields.0).into_iter().collect();
+                let resolver = Consul::new(given, zone.as_deref(), environment, world);
+                resolver.map(|resolver| consul.insert(resolver).sources()).map_err(Mistake::from)
+            }
             "default" | "mdns" | "sqlite" | "hashicorp.sqlite" if has_cells => {
                 Err(Mistake::CellsUnsupported)
             }
             "mdns" | "sqlite" | "hashicorp.sqlite" => {
                 let message = format!(
                     "name resolution by {component}: apps of this machine are found without it; apps of other hosts are \
-                     found by static, dns, structuredformat or kubernetes"
+                     found by static, dns, structuredformat, kubernetes or consul"
                 );
-                return Ok(Self { lookup: None, notices: vec![message] });
+                return Ok(Self { notices: vec![message], ..Self::default() });
             }
             other => Err(Mistake::Unsupported(other.to_owned())),
         };
 
         let sources = sources.map_err(&fail)?;
-        let cells = cells::read(fields.take("cells").as_ref()).map_err(&fail)?;
+        let cells = cells::read(cells.as_ref()).map_err(&fail)?;
         let notices = fields.unread().map(|name| {
             format!("name resolution by {component} has no setting called {name}; it has no effect")
         });
-        let notices = notices.collect();
+        let ignored = consul.iter().flat_map(Consul::ignored_settings).map(|path| {
+            format!("name resolution by {component} does not use {path}; it has no effect")
+        });
+        let notices = notices.chain(ignored).collect();
         let settings =
             LookupSettings { zone: zone.map(Into::into), cells, ..LookupSettings::default() };
         let lookup = Lookup::new(Arc::clone(world), sources, settings);
-        Ok(Self { lookup: Some(lookup), notices })
+        Ok(Self { lookup: Some(lookup), consul, notices })
     }
 }
 
@@ -111,6 +132,7 @@ pub fn format_endpoint(endpoint: &Endpoint) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Resolution, dns::template, format_endpoint};
+    use outrigger_command::Environment;
     use outrigger_kernel::World;
     use outrigger_resources::{Configuration, NameResolution};
     use std::sync::Arc;
@@ -123,7 +145,8 @@ mod tests {
         };
         let configuration = Configuration { name_resolution, ..Configuration::default() };
         let world: Arc<dyn World> = outrigger_sim::SimWorld::new(1);
-        Resolution::read(&configuration, &world).map_err(|failure| format!("{failure:?}"))
+        Resolution::read(&configuration, &Environment::default(), &world)
+            .map_err(|failure| format!("{failure:?}"))
     }
 
     async fn endpoints(resolution: &Resolution, app: &str) -> Vec<String> {
@@ -186,12 +209,17 @@ mod tests {
             ("dns", r#"{"name": "{id}.x", "records": "mx"}"#, "address or srv"),
             ("kubernetes", r#"{"port": 0}"#, "port"),
             ("kubernetes", r#"{"template": "{{.ID}}-{{.Data.region}}"}"#, "only {id}"),
-            ("consul", "{}", "consul is not supported"),
+            ("aws.cloudmap", "{}", "aws.cloudmap is not supported"),
+            ("consul", r#"{"selfRegistr": true}"#, "did you mean selfRegister"),
             ("static", "[]", "must be a mapping"),
         ] {
             let refused = read(component, json(given)).err().unwrap();
             assert!(refused.contains("OUTR-0032") && refused.contains(reason), "{refused}");
         }
+
+        let consul = read("consul", json(r#"{"zone": "a", "cells": {}, "nonsense": 1}"#)).unwrap();
+        assert!(consul.lookup.is_some() && consul.consul.is_some());
+        assert!(matches!(&consul.notices[..], [notice] if notice.contains("nonsense")));
 
         let message = read("mdns", json("{}")).unwrap();
         assert!(message.lookup.is_none() && message.notices[0].contains("this machine"));

@@ -54,6 +54,8 @@ crate::families! {
     policy_decisions: Counters<3> = "outrigger_policy_decisions_total", DECISION, "Policy decisions other than the default, by reason";
     breaker_state: Gauges<5> = "dapr_resiliency_cb_state", POLICY, "1 for the state that a circuit breaker is in, 0 for the others";
     idempotency: Counters<1> = "outrigger_idempotency_requests_total", OUTCOME, "Requests with an idempotency key: handled, replayed, or why they were refused";
+    consul_failing_lookups: Gauges<0> = "outrigger_consul_failing_lookups", APP, "The called apps whose last lookup in Consul has failed";
+    consul_registered: Gauges<0> = "outrigger_consul_registered", APP, "1 while the Consul agent has the app's registration";
     errors: Counters<2> = "dapr_error_code_total", ERROR, "Errors returned, by code";
 }
 
@@ -71,5 +73,15 @@ impl super::AppMetrics {
     /// Counts a request with an idempotency key.
     pub(crate) fn keyed(&self, outcome: &'static str) {
         self.families::<Families>().idempotency.of(self.labels(), [outcome.into()]).add(1);
+    }
+
+    /// Sets the number of apps that cannot be looked up in Consul.
+    pub fn set_failing_consul_lookups(&self, count: usize) {
+        self.node.families.consul_failing_lookups.of(self.labels(), []).set(count as u64);
+    }
+
+    /// Sets whether the Consul agent has the app's registration.
+    pub fn set_registered_with_consul(&self, is_registered: bool) {
+        self.node.families.consul_registered.of(self.labels(), []).set(is_registered.into());
     }
 }

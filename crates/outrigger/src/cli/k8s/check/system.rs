@@ -53,7 +53,10 @@ pub(super) fn findings(
                 findings.retain(|finding| !void.contains(finding));
             }
             Body::Configuration(configuration) => {
-                if let Err(failure) = Resolution::read(configuration, &context.world) {
+                // The variables of this process are not those of a pod.
+                let environment = outrigger_command::Environment::default();
+                if let Err(failure) = Resolution::read(configuration, &environment, &context.world)
+                {
                     findings.push(failure.into_issue(&resource.origin).into());
                 }
             }

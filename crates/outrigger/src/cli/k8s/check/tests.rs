@@ -91,18 +91,18 @@ async fn an_invalid_resource_hides_no_other_finding() {
     let subscription = json!({ "pubsubname": "absent", "topic": "orders", "route": "/orders" });
     assert_finds(
         &[
-            app("cart", &[("config", "consul")]),
+            app("cart", &[("config", "cloudmap")]),
             resource("Component", "empty", json!({})),
             resource(
                 "Configuration",
-                "consul",
-                json!({ "nameResolution": { "component": "consul" } }),
+                "cloudmap",
+                json!({ "nameResolution": { "component": "aws.cloudmap" } }),
             ),
             resource("Subscription", "orders", subscription),
         ],
         &[
             (Error, "component/empty", "type"),
-            (Error, "configuration/consul", "not supported"),
+            (Error, "configuration/cloudmap", "not supported"),
             (Warning, "subscription/orders", "absent"),
         ],
     );
