@@ -10,6 +10,7 @@ mod companion;
 mod companion_systems;
 mod component;
 mod configuration;
+mod consul;
 mod delivery;
 mod encryption;
 mod engine_postgres;

@@ -150,6 +150,14 @@ pub fn cassandra() -> Result<PathBuf> {
     installed(".tools/cassandra/lib")
 }
 
+/// HashiCorp Consul.
+///
+/// # Errors
+/// When it is not installed.
+pub fn consul() -> Result<PathBuf> {
+    installed(".tools/consul/bin/consul")
+}
+
 /// HashiCorp Vault.
 ///
 /// # Errors

@@ -5,6 +5,7 @@
 
 pub mod bucket;
 pub mod cassandra;
+pub mod consul;
 pub mod kafka;
 pub mod kubernetes;
 pub mod nats;
@@ -16,6 +17,7 @@ pub mod vault;
 
 pub use bucket::Bucket;
 pub use cassandra::Cassandra;
+pub use consul::Consul;
 pub use kafka::Kafka;
 pub use kubernetes::Kubernetes;
 pub use nats::Nats;

@@ -61,6 +61,7 @@ pub(super) const ALL: &[Subject] = &[
         ..NONE
     },
     Subject { name: "console", pages: "operate/console", checks: &[Check::Journeys], ..NONE },
+    Subject { name: "consul", connectors: "consul", pages: "operate/consul", ..NONE },
     Subject { name: "contracts", it: "gateway", pages: "concepts/contracts", ..NONE },
     Subject {
         name: "controller",

@@ -28,6 +28,7 @@ pub(crate) enum Tool {
     Buckets,
     Cassandra,
     Chromium,
+    Consul,
     Kafka,
     Kubernetes,
     Nats,
@@ -41,7 +42,7 @@ pub(crate) enum Tool {
 
 impl Tool {
     /// Every tool, with the words by which the source of a test asks the harness for it.
-    const ALL: [(Self, &[&str]); 20] = [
+    const ALL: [(Self, &[&str]); 21] = [
         (Self::System, &["Clock", "Network", "network::", "mkfs"]),
         (Self::PythonSdk, &["tools::python"]),
         (Self::JavaScriptSdk, &["tools::node", "Bucket::"]),
@@ -61,6 +62,7 @@ impl Tool {
         (Self::Buckets, &["Bucket::"]),
         (Self::Cassandra, &["Cassandra::"]),
         (Self::Chromium, &[]),
+        (Self::Consul, &["Consul::"]),
         (Self::Kafka, &["Kafka::"]),
         (Self::Kubernetes, &["Kubernetes::", "tools::helm"]),
         (Self::Nats, &["Nats::"]),
@@ -139,6 +141,7 @@ impl Tool {
             Self::Cassandra => {
                 maven::install("cassandra", &[["org.apache.cassandra", "cassandra-all", "5.0.9"]])
             }
+            Self::Consul => conda("consul", &["consul=1.7.3"]),
             Self::Kafka => {
                 let broker = ["org.apache.kafka", "kafka_2.13", "4.1.1"];
                 let logging = ["org.slf4j", "slf4j-simple", "1.7.36"];
