@@ -103,6 +103,7 @@ const PUBSUB: &[MetadataKey] = &[
         "how long dead letters stay that nobody subscribes to, by default for ever; with another system's broker their copies",
     ),
     embedded("streams", "topics that hold event streams, and keep their events for ever"),
+    embedded("topicLimits", "how much each topic may hold, and what happens when it is full"),
     embedded("keepNewest", "topics that keep the newest event of each key"),
     embedded(
         "claimCheckStore claimCheckThreshold",

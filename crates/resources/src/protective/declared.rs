@@ -67,6 +67,14 @@ pub(crate) const ENTRIES: &[Group] = &[
     Group { owners: &["state.replicated"], settings: &[secret("secret")] },
     Group { owners: &["pubsub.*"], settings: TOPIC_SCOPES },
     Group {
+        owners: &["pubsub.*"],
+        settings: &[text("topicLimits", "\"orders: maxEvents=100000\"").mistaken_for(&[
+            "topicQuotas",
+            "maxEvents",
+            "whenFull",
+        ])],
+    },
+    Group {
         owners: &["middleware.http.cel", "middleware.http.routerchecker"],
         settings: &[text("rule", "\"request.method == 'GET'\"")],
     },
