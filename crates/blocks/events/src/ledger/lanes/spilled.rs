@@ -162,6 +162,42 @@ impl Lane {
             self.in_memory_count -= 1;
             self.in_memory_bytes -= held.bytes;
         }
+
+        // The lane lives as long as its key fails, and many keys may fail at once.
+        if self.held.len() < self.held.capacity() / 4 {
+            self.held.shrink_to(self.held.len() * 2);
+        }
         removed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Lane, Pending};
+    use bytes::Bytes;
+    use outrigger_kernel::Mono;
+    use outrigger_keyspace::Stamp;
+
+    #[test]
+    fn a_lane_keeps_no_memory_for_its_spilled_messages() {
+        let mut lane = Lane::default();
+        for revision in 0..1_000 {
+            let message = Pending {
+                stamp: Stamp { revision, index: 0 },
+                ordinal: Some(revision),
+                failed: 0,
+                deferred: None,
+                since: Mono(0),
+                key: None,
+                urgent: false,
+                value: Bytes::new(),
+            };
+            lane.hold(message, usize::MAX);
+        }
+
+        let spilled = lane.remove_held(|held| held.message.stamp.revision >= 5);
+
+        assert_eq!(spilled.len(), 995);
+        assert!(lane.held.capacity() < 20, "room for {}", lane.held.capacity());
     }
 }
