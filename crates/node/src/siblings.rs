@@ -38,7 +38,7 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
 /// How long a runtime has to say whether it has a queue. A start waits for that.
 const LOOKUP_WITHIN: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// How many runtimes are asked.
+/// How many runtimes get a question for which one yes is enough.
 const ASKED_MAX: usize = 32;
 
 #[derive(Serialize, Deserialize)]
@@ -93,8 +93,7 @@ impl<'a> Siblings<'a> {
         });
         // The oldest are the most likely to have the former settings.
         processes.sort_by_key(|process| process.incarnation);
-        let processes =
-            processes.into_iter().take(ASKED_MAX).map(|process| process.instance.id).collect();
+        let processes = processes.into_iter().map(|process| process.instance.id).collect();
         Ok(Self { node, app: app.into(), processes })
     }
 
@@ -125,7 +124,7 @@ impl<'a> Siblings<'a> {
         })
     }
 
-    /// `None` unless all of them respond within `timeout`.
+    /// `None` unless all of them respond within `timeout`. None is left out, since any one of them may be the last with a queue.
     async fn ask_all<T: DeserializeOwned>(
         &self,
         question: &Question,
@@ -145,7 +144,7 @@ impl<'a> Siblings<'a> {
         let world = &*self.node.world;
         let deadline = Deadline::after(world, RESPONSE_WITHIN);
         let mut responses = FuturesUnordered::new();
-        for process in &self.processes {
+        for process in self.processes.iter().take(ASKED_MAX) {
             responses.push(within(world, deadline, self.ask_one::<bool>(process, line(question))));
         }
 
