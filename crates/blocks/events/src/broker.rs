@@ -23,6 +23,7 @@ use crate::{
     subscription::SubscribeOptions,
     sweep::Sweeper,
     tables::{Protection, TOPICS},
+    topic_limits::TopicLimits,
 };
 use outrigger_calls::Directory;
 use outrigger_kernel::{BoxFuture, Deadline, StorageName, TaskHandle, World};
@@ -95,11 +96,14 @@ impl Broker {
             Arc::clone(&sweeper),
         ));
 
+        let limits =
+            Arc::new(TopicLimits::new(space.clone(), Arc::clone(&name), Arc::clone(&sweeper)));
         let publisher = Arc::new(Publisher::new(
             space.clone(),
             Arc::clone(&name),
             Arc::clone(&claim_checks),
             Arc::clone(&dispatchers),
+            Arc::clone(&limits),
         ));
         let dispatch = Arc::new(DispatchContext {
             space: space.clone(),
@@ -130,6 +134,7 @@ impl Broker {
             world.spawn("events for later", Box::pin(Arc::clone(&publisher).publish_delayed())),
             when_released("events blobs", Box::pin(collector::run(Arc::clone(&claim_checks)))),
             world.spawn("events streams", Box::pin(Arc::clone(&kept).follow())),
+            world.spawn("events limits", Box::pin(limits.follow())),
             world.spawn("events groups", Box::pin(Arc::clone(&temporary_groups).run())),
         ];
 
@@ -168,7 +173,7 @@ impl Broker {
     /// Returns the writes of a publish, for a block to include in its own commit: an order and its event, for example,
     /// become durable together or not at all. Each message is one stamped write, in the given order; there are none for
     /// messages that [`Broker::publish`] would discard. Message ids are ignored: the caller must prevent a repeated
-    /// commit.
+    /// commit. So is the topic's limit: see [`crate::api::Topic::admit`].
     ///
     /// # Errors
     /// See [`PublishError`].

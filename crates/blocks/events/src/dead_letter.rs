@@ -228,6 +228,11 @@ impl Message {
     }
 }
 
+/// Whether a stored message is a dead letter, or was one.
+pub(crate) fn was_given_up(stored: &Bytes) -> bool {
+    Message::decode_stored(stored).is_ok_and(|message| message.was_given_up())
+}
+
 #[cfg(test)]
 mod tests {
     use super::{CAUSE, Cause, NOTES_BYTES_MAX, Provenance, REASON, clipped, write};

@@ -46,6 +46,9 @@ pub enum PublishError {
     /// The store is full.
     #[error("the store is full: {0}")]
     Full(String),
+    /// The topic is at its limit. Trying again helps once its consumers have gone on.
+    #[error("{0}")]
+    TopicFull(String),
     /// Trying again may help.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
@@ -104,7 +107,11 @@ impl PublishError {
     pub fn is_refusal(&self) -> bool {
         !matches!(
             self.gravest(),
-            Self::Full(_) | Self::Unavailable(_) | Self::Unknown(_) | Self::Status { .. }
+            Self::Full(_)
+                | Self::TopicFull(_)
+                | Self::Unavailable(_)
+                | Self::Unknown(_)
+                | Self::Status { .. }
         )
     }
 }

@@ -112,6 +112,8 @@ pub(crate) struct Ledger {
     settled: AckSet,
     /// How many messages of the log are settled, since the beginning of the topic.
     pub(crate) settled_count: u64,
+    /// The last message that the topic has dropped at its limit. Those up to it are skipped, and the log may have gaps.
+    pub(crate) dropped_to: Option<Stamp>,
     /// Stored runs that the reader has not come to yet.
     restored: VecDeque<Span>,
     /// Every message up to this one has been read, or lies in a stored run.
@@ -167,6 +169,7 @@ impl Ledger {
             keys,
             settled: AckSet::new(floor),
             settled_count: cursor.settled,
+            dropped_to: None,
             restored: spans.into(),
             read_to: floor,
             next_ordinal: 0,
@@ -246,6 +249,15 @@ impl Ledger {
         self.next_ordinal += 1;
         self.read_to = span.last;
         true
+    }
+
+    /// Counts as settled the messages that were dropped before they were read. The log must have been read to its end, at which the
+    /// topic had `published` so many.
+    pub(crate) fn recount(&mut self, published: u64) {
+        let unsettled = self.next_ordinal - self.settled.count();
+        let settled_count = published.saturating_sub(unsettled);
+        self.cursor_dirty |= settled_count != self.settled_count;
+        self.settled_count = settled_count;
     }
 
     /// Queues a message for delivery, unless it has to wait for its key.

@@ -37,6 +37,7 @@
 //! | `dispatch/` | reading a topic for one group, and committing the verdicts |
 //! | `ledger/` | a group's unsettled messages: how a failed one waits, and why a failing key blocks no other |
 //! | `groups/` | whose a group is, and when a `{uuid}` group ends |
+//! | `topic_limits/` | how much a topic may hold, and what happens when it is full |
 //! | `sweep.rs`, `retention.rs` | how old events are removed |
 //! | `claim_check/` | how large payloads travel by reference |
 //! | `stats.rs`, `survey.rs` | how far groups are behind |
@@ -51,7 +52,8 @@
 //! ## Guarantees
 //!
 //! - **At least once.** A message whose publish succeeded is delivered to every group until a consumer of the group
-//!   acknowledges or drops it, its retries are exhausted, or it expires, whatever crashes in between.
+//!   acknowledges or drops it, its retries are exhausted, it expires, or a limit drops it by choice,
+//!   whatever crashes in between.
 //! - **In order by key.** Each group handles messages with the same [key](NewMessage::key) one after the other, in
 //!   topic order, across failures and restarts. A failed message blocks only later messages of its key.
 //! - **Urgent first.** An [urgent](NewMessage::urgent) message is delivered before all waiting messages that are not.
@@ -82,7 +84,7 @@
 //!   overtake each other. A group's only consumer, with one message in flight and no retries, sees the log order.
 //! - *Exact attempt counts* after a crash: attempts that were in progress, or made while the store was full, are not
 //!   counted.
-//! - *Bounded disk use.* Messages are kept until every registered group has handled them: a group without consumers
+//! - *Bounded disk use* in a topic without a limit. Messages are kept until every registered group has handled them: a group without consumers
 //!   keeps its topics growing until [`Broker::forget`]. A topic without groups keeps messages for the retention time,
 //!   limited only by the disk ([`PublishError::Full`]). A broker in memory can discard messages of topics without a
 //!   subscription ([`BrokerSettings::keeps_without_subscribers`]).
@@ -152,6 +154,7 @@ mod sweep;
 mod tables;
 pub mod tail;
 mod text_search;
+mod topic_limits;
 mod topic_log;
 mod volume;
 mod writes;
@@ -195,6 +198,7 @@ pub use stats::{GroupStats, TopicStats};
 pub use subscription::{AppVersion, Batch, Left, SubscribeOptions};
 pub use survey::{find_unread_topic, find_waiting_group, is_broker_used};
 pub use tables::{id as message_id, parse_id as parse_message_id};
+pub use topic_limits::Admission;
 pub use topic_log::TopicLog;
 
 #[cfg(test)]

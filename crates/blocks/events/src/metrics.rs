@@ -7,6 +7,7 @@ use outrigger_server::{
 use std::{sync::Arc, time::Duration};
 
 const EGRESS: LabelNames<3> = of_component(["component", "success", "topic"]);
+const OF_TOPIC: LabelNames<2> = of_component(["component", "topic"]);
 const INGRESS: LabelNames<4> = of_component(["component", "process_status", "status", "topic"]);
 const BULK_INGRESS: LabelNames<3> = of_component(["component", "process_status", "topic"]);
 
@@ -16,6 +17,7 @@ outrigger_server::families! {
     bulk_egress: Counters<3> = "dapr_component_pubsub_egress_bulk_count", EGRESS, "Bulk publish calls";
     bulk_egress_events: Counters<3> = "dapr_component_pubsub_egress_bulk_event_count", EGRESS, "Messages published in bulk";
     bulk_egress_latency: Histograms<3> = "dapr_component_pubsub_egress_bulk_latencies", EGRESS, latency_ms, "Bulk publishing, in milliseconds";
+    topic_full: Counters<2> = "outrigger_topic_full_total", OF_TOPIC, "Publishes and transactions that were refused because their topic was at its limit";
     ingress: Counters<4> = "dapr_component_pubsub_ingress_count", INGRESS, "Messages delivered, by outcome";
     ingress_latency: Histograms<4> = "dapr_component_pubsub_ingress_latencies", INGRESS, latency_ms, "Handling of messages by the app, in milliseconds";
     bulk_ingress: Counters<3> = "dapr_component_pubsub_ingress_bulk_count", BULK_INGRESS, "Bulk deliveries";
@@ -83,6 +85,11 @@ pub(crate) fn published(
     let known = host.part().get_or_init(PublishSeries::default);
     let make = || of_publishes(&host.metrics, component, topic, ok);
     known.with((Arc::clone(component), Arc::clone(topic), ok), make, |series| series.record(took));
+}
+
+pub(crate) fn topic_full(metrics: &AppMetrics, component: &Arc<str>, topic: &Arc<str>) {
+    let families: &Families = metrics.families();
+    families.topic_full.of(metrics.labels(), [component.into(), topic.into()]).add(1);
 }
 
 fn ingress_labels(component: &Arc<str>, topic: &Arc<str>, outcome: Outcome) -> [LabelValue; 4] {

@@ -5,6 +5,7 @@ use crate::{
     outbox::OUTBOX,
     tables::{
         BLOBS, GROUPS, LATER, MESSAGES, OF_GROUPS, PARKED, REFERRERS, RETENTIONS, TEMPORARY_GROUPS,
+        limits::LIMITS,
     },
 };
 use bytes::Bytes;
@@ -23,7 +24,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
     }
 
     let broker = row.text()?;
-    if table == RETENTIONS.number() {
+    if [RETENTIONS.number(), LIMITS.number()].contains(&table) {
         return Ok(Ownership::of_app("app", row.text()?));
     }
     if table == LATER.number() {

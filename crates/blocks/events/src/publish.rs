@@ -17,6 +17,7 @@ use crate::{
     message::NewMessage,
     names::check_name,
     tables::{Blob, Message, TopicKeys},
+    topic_limits::{Admission, Patience, TopicLimits},
     writes::{append, count, exists, referrers, urgent},
 };
 use foldhash::fast::RandomState;
@@ -42,6 +43,7 @@ pub(crate) struct Publisher {
     claim_checks: Arc<ClaimChecks>,
     /// They know whether a topic has a subscription.
     dispatchers: Arc<Dispatchers>,
+    pub(crate) limits: Arc<TopicLimits>,
 }
 
 impl Publisher {
@@ -50,6 +52,7 @@ impl Publisher {
         broker: Arc<str>,
         claim_checks: Arc<ClaimChecks>,
         dispatchers: Arc<Dispatchers>,
+        limits: Arc<TopicLimits>,
     ) -> Self {
         let delayed = Delayed::new(space.clone(), &broker);
         Self {
@@ -59,6 +62,7 @@ impl Publisher {
             delayed,
             claim_checks,
             dispatchers,
+            limits,
         }
     }
 
@@ -71,6 +75,13 @@ impl Publisher {
         receipt: Option<&Receipt>,
         deadline: Deadline,
     ) -> Result<Vec<Stamp>, PublishError> {
+        // First, so that a refused publish uploads no payload, and one that has waited gets the time of its commit.
+        let _admission = if self.limits.may_apply_to(topic) {
+            Box::pin(self.admit(topic, &messages, deadline)).await?
+        } else {
+            None
+        };
+
         let message_count = u16::try_from(messages.len()).unwrap_or(u16::MAX);
         let dues = self.delayed.dues_with_keys(&messages);
         let mut prepared = self.prepare(topic, messages, deadline).await?;
@@ -110,6 +121,23 @@ impl Publisher {
         Ok(places)
     }
 
+    /// Gets room for `messages` in a topic that may have a limit.
+    async fn admit(
+        &self,
+        topic: &str,
+        messages: &[NewMessage],
+        deadline: Deadline,
+    ) -> Result<Option<Admission>, PublishError> {
+        let admitted = self.limits.admit(topic, messages, Patience::AsChosen, deadline).await;
+        // A refusal would tell a publisher that retries that its messages are not in the topic.
+        if matches!(admitted, Err(PublishError::TopicFull(_)))
+            && once::are_all_known(&self.space, &self.broker, topic, messages, deadline).await?
+        {
+            return Ok(None);
+        }
+        admitted
+    }
+
     /// The keys of `topic`, if publishing `message` at `now` only has to append it, as for most messages. Then
     /// [`Publisher::append`] does what [`Publisher::publish`] would, in fewer steps.
     pub(crate) fn keys_to_append(
@@ -121,6 +149,7 @@ impl Publisher {
         let only_appends = is_simple(message)
             && self.claim_checks.threshold_bytes().is_none_or(|bytes| message.data.len() <= bytes)
             && !self.delayed.may_overtake(std::slice::from_ref(message), now)
+            && !self.limits.may_apply_to(topic)
             && self.dispatchers.keeps(topic);
         // The names of a known topic and of its broker have been checked.
         only_appends.then(|| self.known_topics.get(topic))?

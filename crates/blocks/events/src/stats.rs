@@ -4,7 +4,10 @@ use crate::{
     counters::DispatchStats,
     dispatchers::Dispatchers,
     error::StoreError,
-    tables::{ATTEMPTS, CURSORS, Cursor, GROUPS, PARTITION, TOPICS, Tally, TopicKeys, Trim},
+    tables::{
+        ATTEMPTS, CURSORS, Cursor, GROUPS, PARTITION, TOPICS, Tally, TopicKeys, Trim,
+        limits::{DROPS, Drops},
+    },
 };
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Space};
 use outrigger_work::{Row, Scan};
@@ -19,6 +22,8 @@ pub struct TopicStats {
     pub published: u64,
     /// How many of them are still stored.
     pub stored: u64,
+    /// How many it has dropped at its limit before every group had handled them.
+    pub dropped: u64,
     /// Its groups, with or without consumers.
     pub groups: Vec<GroupStats>,
 }
@@ -53,15 +58,19 @@ pub(crate) async fn topics(
         let of_topic = TopicKeys::new(broker, &topic);
         let published = read::<Tally>(&*snapshot, &of_topic.tally).await?.unwrap_or_default().0;
         let trim = read::<Trim>(&*snapshot, &of_topic.trim).await?.unwrap_or_default();
+        let stored = published.saturating_sub(trim.start().deleted);
+        let drops = DROPS.key(&(broker.to_owned(), topic.clone()));
+        let dropped = read::<Drops>(&*snapshot, &drops).await?.unwrap_or_default().count;
+
         let mut groups = Vec::new();
         let mut scan = Scan::new(&*snapshot, &GROUPS, of_topic.groups.clone());
         while let Some(Row { key: (_, _, group), value, .. }) = scan.next().await? {
             let stats =
-                self::group(dispatchers, &*snapshot, broker, &topic, group, published).await?;
+                self::group(dispatchers, &*snapshot, broker, &topic, group, published, stored)
+                    .await?;
             groups.push(GroupStats { paused: value.paused, ..stats });
         }
-        let stored = published.saturating_sub(trim.start().deleted);
-        topics.push(TopicStats { topic, published, stored, groups });
+        topics.push(TopicStats { topic, published, stored, dropped, groups });
     }
     Ok(topics)
 }
@@ -88,6 +97,7 @@ pub(crate) async fn without_consumers(
     Ok(all_stats)
 }
 
+/// A group does not count dropped messages as settled at once, so its lag in the log is capped by what is `stored`.
 async fn group(
     dispatchers: &Dispatchers,
     snapshot: &dyn Snapshot,
@@ -95,6 +105,7 @@ async fn group(
     topic: &str,
     group: String,
     published: u64,
+    stored: u64,
 ) -> Result<GroupStats, StoreError> {
     // A dispatcher without consumers may not have published its counters yet.
     if let Some(counters) = dispatchers.counters(topic, &group)
@@ -104,7 +115,7 @@ async fn group(
         let settled = counters.settled.load(Ordering::Relaxed);
         let failed = as_u64(dispatch.parked);
         let spilled = as_u64(counters.spilled.load(Ordering::Relaxed));
-        let lag = published.saturating_sub(settled) + failed + spilled;
+        let lag = published.saturating_sub(settled).min(stored) + failed + spilled;
         return Ok(GroupStats { group, lag, failed, dispatch, ..GroupStats::default() });
     }
 
@@ -112,7 +123,7 @@ async fn group(
     let cursor = read::<Cursor>(snapshot, &CURSORS.key(&name)).await?.unwrap_or_default();
     let mut parked = Scan::new(snapshot, &ATTEMPTS, ATTEMPTS.range(&name));
     let mut failed = 0;
-    let mut lag = published.saturating_sub(cursor.settled);
+    let mut lag = published.saturating_sub(cursor.settled).min(stored);
     while let Some(row) = parked.next().await? {
         failed += u64::from(!row.value.is_spilled());
         lag += 1;

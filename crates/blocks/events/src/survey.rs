@@ -216,10 +216,11 @@ impl RegisteredGroup {
             let name = (self.broker.clone(), self.topic.clone(), PARTITION, self.group.clone());
             let published = read_or_default(snapshot, &TALLIES, &partition).await?.0;
             let cursor = read_or_default(snapshot, &CURSORS, &name).await?;
-            let unsettled = published.saturating_sub(cursor.settled);
+            let start = read_or_default(snapshot, &TRIMS, &partition).await?.start();
+            // A group does not count dropped events as settled at once.
+            let unsettled = published.saturating_sub(cursor.settled.max(start.deleted));
             let mut lag = Lag { events: unsettled, due: unsettled, ..Lag::default() };
             if unsettled > 0 {
-                let start = read_or_default(snapshot, &TRIMS, &partition).await?.start();
                 let after = Stamp::from(cursor.floor).max(start.after);
                 let reads_since = self.record.reads_since();
                 lag.waiting_since = self.first_due_at(snapshot, after, reads_since).await?;

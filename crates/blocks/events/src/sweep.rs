@@ -33,7 +33,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// Most messages deleted in one commit.
-const DELETE_BATCH: usize = 1_000;
+pub(crate) const DELETE_BATCH: usize = 1_000;
 /// All topics are swept every tenth of the retention time, within these bounds.
 const ROUND_MAX: Duration = Duration::from_secs(60 * 60);
 const ROUND_MIN: Duration = Duration::from_secs(1);
@@ -416,7 +416,8 @@ async fn next_without_groups(
 
     let page = snapshot.scan(&range, DELETE_BATCH, Direction::Forward).await?;
     let count = page.entries.iter().position(is_kept).unwrap_or(page.entries.len());
-    let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
+    let leaving = &page.entries[..count];
+    let writes = delete_front(snapshot, keys, names, kept.is_compacted, leaving, trim).await?;
     Ok(Deletions { writes, has_more: page.more && count == page.entries.len() })
 }
 
@@ -449,13 +450,14 @@ async fn next_handled(
         count = count.min(limits.count_beyond(&page.entries, published, trim));
     }
 
-    let writes = delete_front(snapshot, keys, names, kept, &page.entries[..count], trim).await?;
+    let leaving = &page.entries[..count];
+    let writes = delete_front(snapshot, keys, names, kept.is_compacted, leaving, trim).await?;
     let has_more_to_delete = page.more && count == page.entries.len();
     Ok(Deletions { writes, has_more: has_more_to_weigh || has_more_to_delete })
 }
 
 /// Adds the sizes of the next batch of settled messages to `trim`, each once. Returns whether there are more.
-async fn weigh(
+pub(crate) async fn weigh(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     settled_to: Stamp,
@@ -475,11 +477,11 @@ async fn weigh(
 }
 
 /// Deletes `leaving`, the front of the log, except the messages that compaction keeps.
-async fn delete_front(
+pub(crate) async fn delete_front(
     snapshot: &dyn Snapshot,
     keys: &TopicKeys,
     names: &(String, String),
-    kept: &TopicRetention,
+    is_compacted: bool,
     leaving: &[Entry],
     trim: &mut Trim,
 ) -> Result<Vec<Write>, StoreError> {
@@ -504,7 +506,7 @@ async fn delete_front(
         trim.weight = 0;
     }
 
-    if kept.is_compacted {
+    if is_compacted {
         writes.extend(compaction::keep_newest(snapshot, keys, names, leaving, trim).await?);
     } else {
         writes.push(Write::DeleteRange { range: keys.through(floor, last) });
@@ -512,7 +514,8 @@ async fn delete_front(
     Ok(writes)
 }
 
-fn size(entry: &Entry) -> u64 {
+/// The bytes of a message, with those of its claim check.
+pub(crate) fn size(entry: &Entry) -> u64 {
     u64::try_from(full_size(&entry.value.bytes)).unwrap_or(u64::MAX)
 }
 

@@ -28,6 +28,7 @@
 //! | `0x0216` | broker, topic | [`Protection`] |
 //! | `0x0217` | external broker, topic | nothing: its app has subscribed there; see `relay/gate.rs` |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `groups/notice.rs` |
+//! | from `0x0230` | | see [`limits`] |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
 //!
@@ -37,6 +38,7 @@
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used
 //! again.
 
+pub(crate) mod limits;
 mod spans;
 
 pub(crate) use spans::{Span, pack, unpack};

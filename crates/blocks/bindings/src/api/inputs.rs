@@ -375,9 +375,12 @@ impl Handler for AppHandler {
             }
             let result = publish(&host, topic, event).await;
             *self.last_ended.lock() = Some(host.world.mono());
-            result.map_err(|fault| match fault.is_refusal() {
-                true => Unpublished::Refused(fault.to_string()),
-                false => Unpublished::Failed(fault.to_string()),
+            result.map_err(|fault| {
+                if fault.is_refusal() && !outrigger_events::api::is_topic_full(&fault) {
+                    Unpublished::Refused(fault.to_string())
+                } else {
+                    Unpublished::Failed(fault.to_string())
+                }
             })
         })
     }

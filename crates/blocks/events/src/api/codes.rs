@@ -27,6 +27,8 @@ outrigger_server::catalogue! {
         "";
     TOPIC_KIND = "ERR_TOPIC_KIND", "", 400, FailedPrecondition,
         "Append to the topics that the component lists in its setting streams, and publish to the others.";
+    TOPIC_FULL = "ERR_TOPIC_FULL", "", 429, ResourceExhausted,
+        "Nothing was published: try again later. outrigger topic show tells which group is behind.";
     TOPIC = "ERR_TOPIC", "", 500, Internal, "";
     TOPIC_NOT_FOUND = "ERR_TOPIC_NOT_FOUND", "", 404, NotFound,
         "On the embedded broker, outrigger topic list and show name the topics and groups.";

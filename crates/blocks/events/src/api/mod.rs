@@ -13,6 +13,7 @@ mod grpc;
 pub mod http;
 mod keyed;
 pub(crate) mod leftovers;
+mod limit_problems;
 pub mod messages;
 mod metadata;
 mod observed;
@@ -26,6 +27,7 @@ mod reserved;
 mod reserved_readers;
 mod schema_check;
 pub(crate) mod subscriber_wait;
+mod topic_limits;
 pub mod topics;
 mod upcast;
 
@@ -42,6 +44,7 @@ pub use problems::overdue;
 pub(crate) use pull::Pullers;
 pub use reserved::{GroupConflict, ReservedTopics};
 pub use subscriber_wait::awaits_subscribers;
+pub use topic_limits::is_topic_full;
 pub use upcast::upcast_all;
 
 use crate::AppVersion;

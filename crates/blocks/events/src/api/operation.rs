@@ -61,7 +61,7 @@ pub(crate) fn has_date(metadata: &BTreeMap<String, String>) -> bool {
 
 /// A topic that the app may publish to.
 pub struct Topic<'a> {
-    host: &'a Host,
+    pub(super) host: &'a Host,
     pub(super) component: Arc<PubsubComponent>,
     pub(super) name: Arc<str>,
     /// Whether the request came over HTTP, so that a policy matches the broker's errors as HTTP statuses.
@@ -529,6 +529,9 @@ impl<'a> Topic<'a> {
     fn observe(&self, types: &EventTypes, trace: &Trace, took: Duration, failure: Option<&Fault>) {
         let topic = (&*self.component.name, &*self.name);
         let outcome = Outcome::of(failure);
+        if let Some(fault) = failure {
+            self.count_if_full(fault);
+        }
         for (operation, count) in types.counts() {
             self.host.metrics.observe(&Observation {
                 operation,
@@ -734,6 +737,7 @@ impl<'a> Topic<'a> {
             PublishError::Full(_) => {
                 fault.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
             }
+            PublishError::TopicFull(why) => self.full(why),
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }

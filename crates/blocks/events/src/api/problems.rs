@@ -1,6 +1,9 @@
 //! The problems, gauges and backlog of consumer groups, for all apps that share the store.
 
-use super::readers::Readers;
+use super::{
+    limit_problems::{self, LimitedTopic},
+    readers::Readers,
+};
 use crate::{
     TAIL_GROUP,
     outbox::OUTBOX,
@@ -28,7 +31,7 @@ pub(crate) const COPIES: &str = "/dead-letters";
 const QUEUES_MAX: Limit = Limit { rows: 1_000, bytes: 1 << 20 };
 
 const LABELS: &[&str] = &["app_id", "component", "topic", "group"];
-pub(crate) static GAUGES: [Declared; 3] = [
+pub(crate) static GAUGES: [Declared; 5] = [
     Declared {
         name: "outrigger_consumer_lag_events",
         kind: "gauge",
@@ -47,6 +50,8 @@ pub(crate) static GAUGES: [Declared; 3] = [
         labels: LABELS,
         help: "Dead letters of a consumer group, among the last 1,000 events or 2 MiB of their topic",
     },
+    limit_problems::FILL_RATIO,
+    limit_problems::DROPPED,
 ];
 
 /// For each topic (`pubsub/topic`) that `app` subscribes to, how long its oldest event has been due.
@@ -157,11 +162,13 @@ pub(crate) struct Findings {
     /// Their `broker` is the name of the component.
     letters: Vec<(StorageName, DeadLetters)>,
     unsent: Vec<UnsentLag>,
+    limited: Vec<LimitedTopic>,
 }
 
 impl Findings {
     pub(crate) async fn read(readers: &Readers, apps: &Apps) -> Result<Self, StoreFault> {
-        let mut findings = Self::default();
+        let limited = LimitedTopic::read_all(readers, apps).await?;
+        let mut findings = Self { limited, ..Self::default() };
         for (space, broker) in readers.spaces() {
             let snapshot = space.snapshot(Level::Linearizable).await?;
             let now = space.world().wall();
@@ -246,7 +253,7 @@ impl Findings {
             labels: labels.map(str::to_owned).into(),
             value,
         };
-        let [lag_events, lag_seconds, dead_letters] = &GAUGES;
+        let [lag_events, lag_seconds, dead_letters, fill_ratio, dropped] = &GAUGES;
 
         let mut samples = Vec::new();
         for (app, GroupLag { registered, lag }) in &self.groups {
@@ -260,6 +267,8 @@ impl Findings {
             let labels = [app.as_str(), &letters.broker, &letters.topic, &letters.newest.group];
             samples.push(sample(dead_letters, labels, letters.count as f64));
         }
+
+        samples.extend(self.limited.iter().flat_map(|topic| topic.gauges([fill_ratio, dropped])));
         samples
     }
 
@@ -294,6 +303,8 @@ impl Findings {
         for (app, letters) in &self.letters {
             problems.push(dead_letters_problem(readers, app, letters));
         }
+
+        problems.extend(self.limited.iter().flat_map(|topic| topic.problems(readers, now)));
         most_urgent(problems)
     }
 }

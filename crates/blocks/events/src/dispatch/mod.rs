@@ -35,7 +35,7 @@
 //! | `loading.rs` | a failed message, or one that waited for its key, has to be read again, or spilled |
 //! | `slow.rs` | too many messages wait behind deliveries that do not end |
 //! | `urgent.rs` | the group has a backlog, in which there may be urgent messages |
-//! | `notices.rs` | an administrative operation changed the group |
+//! | `notices.rs` | an administrative operation changed the group, or the topic has dropped messages |
 
 mod adoption;
 mod assignment;
@@ -217,7 +217,12 @@ impl Dispatcher {
                     on_read_for_spill(assignment, reads, ledger, loaded);
                 }
                 notices = finished(&mut self.notices.reading) => {
+                    let dropped_to = ledger.dropped_to;
                     self.superseded |= self.notices.on_read(assignment, reads, ledger, notices);
+                    if ledger.dropped_to != dropped_to {
+                        // The next page corrects the count of settled messages.
+                        self.read_ahead.on_signal();
+                    }
                 }
                 found = finished(&mut self.urgent.searching) => {
                     self.urgent.on_found(assignment, reads, ledger, found);

@@ -9,7 +9,7 @@ use crate::{
     },
     ledger::Ledger,
     running::Running,
-    tables::Attempts,
+    tables::{Attempts, limits::DROPS},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Watch};
@@ -73,7 +73,10 @@ impl NoticeReader {
         self.is_caught_up = true;
         let space = assignment.space().clone();
         let group = assignment.group_keys.clone();
-        self.reading = Some(Box::pin(notice::read(space, group, claimed.clone(), reads.seen())));
+        let drops =
+            DROPS.key(&(assignment.context.broker.to_string(), assignment.topic.to_string()));
+        self.reading =
+            Some(Box::pin(notice::read(space, group, drops, claimed.clone(), reads.seen())));
     }
 
     /// Applies what was read. Returns whether the claim is gone.
@@ -84,7 +87,7 @@ impl NoticeReader {
         ledger: &mut Ledger,
         notices: Result<Notices, StoreError>,
     ) -> bool {
-        let Notices { superseded, paused, entries, more } = match notices {
+        let Notices { superseded, paused, dropped_to, entries, more } = match notices {
             Ok(notices) => notices,
             Err(error) => {
                 tracing::warn!(topic = %assignment.topic, %error, "notices could not be read");
@@ -94,6 +97,7 @@ impl NoticeReader {
             }
         };
         self.is_paused = paused.unwrap_or(self.is_paused);
+        ledger.dropped_to = dropped_to;
 
         // Unless another signal has come during this read.
         self.may_be_paused &= !self.is_caught_up;

@@ -8,11 +8,11 @@ use crate::{
     limits::WINDOW_MAX,
     log_scope,
     running::Running,
-    tables::{key_of, stamp_of},
+    tables::{Tally, key_of, stamp_of},
     volume::Volume,
 };
 use bytes::Bytes;
-use outrigger_keyspace::{Direction, KeyRange, Level, Space, Stamp, Watch};
+use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, Stamp, Watch};
 
 /// For a page of more messages, reading the mark of streams is cheaper than finding out that none has a key.
 const SEARCHED_FOR_KEYS_MAX: usize = 16;
@@ -99,7 +99,8 @@ impl ReadAhead {
         let held_room = assignment.held_max().saturating_sub(ledger.held());
         let room = messages.min(held_room).max(1);
         let mark = (!self.holds_streams).then(|| assignment.topic_keys.kept.clone());
-        self.reading = Some(Box::pin(read_page(space, range, room, reads.seen(), mark)));
+        let tally = ledger.dropped_to.map(|_| assignment.topic_keys.tally.clone());
+        self.reading = Some(Box::pin(read_page(space, range, room, reads.seen(), mark, tally)));
     }
 
     /// Whether so many messages failed or wait for their key that no new ones are read. Logs when that begins.
@@ -132,9 +133,13 @@ impl ReadAhead {
     ) {
         let now = assignment.now();
         match page {
-            Ok(Page { messages, more, is_marked }) => {
+            Ok(Page { messages, more, is_marked, published }) => {
                 self.holds_streams |= is_marked;
-                self.is_caught_up &= !ledger.read(messages, more, now);
+                if ledger.read(messages, more, now) {
+                    self.is_caught_up = false;
+                } else if let Some(published) = published {
+                    ledger.recount(published);
+                }
             }
             Err(error) => {
                 tracing::warn!(target: log_scope::DISPATCH, topic = %assignment.topic, %error, "messages could not be read");
@@ -151,16 +156,19 @@ pub(super) struct Page {
     more: bool,
     /// Whether the topic was found to hold streams.
     is_marked: bool,
+    /// How many messages the topic has ever had, if that was asked for.
+    published: Option<u64>,
 }
 
 /// Reads up to `limit` messages of `range`. If they may be of streams, it also looks for the topic's `mark`, which the first
-/// append writes.
+/// append writes. At the end of the range it reads the topic's `tally`, if that is given.
 async fn read_page(
     space: Space,
     range: KeyRange,
     limit: usize,
     revision: u64,
     mark: Option<Bytes>,
+    tally: Option<Bytes>,
 ) -> Result<Page, StoreError> {
     let snapshot = space.snapshot(Level::AtLeast(revision)).await?;
     let page = snapshot.scan(&range, limit, Direction::Forward).await?;
@@ -174,5 +182,10 @@ async fn read_page(
         Some(mark) if may_have_keys() => snapshot.get(&mark).await?.is_some(),
         _ => false,
     };
-    Ok(Page { messages, more: page.more, is_marked })
+    let tally = match tally {
+        Some(tally) if !page.more => snapshot.get(&tally).await?,
+        _ => None,
+    };
+    let published = tally.map(|value| Tally::decode_record(value.bytes)).transpose()?;
+    Ok(Page { messages, more: page.more, is_marked, published: published.map(|tally| tally.0) })
 }

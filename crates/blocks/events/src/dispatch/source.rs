@@ -119,10 +119,12 @@ impl Source for LogSource<'_> {
     fn take(&mut self, previous: Option<&Pending>) -> Option<Pending> {
         loop {
             let message = self.ledger.take(previous)?;
-            if !message.value.is_empty() {
+            let is_dropped = self.ledger.dropped_to.is_some_and(|last| message.stamp <= last)
+                && !dead_letter::was_given_up(&message.value);
+            if !message.value.is_empty() && !is_dropped {
                 return Some(message);
             }
-            // It was erased, or was a dead letter that has been redriven or discarded.
+            // It was erased, dropped at the topic's limit, or was a dead letter that has been redriven or discarded.
             self.ledger.settle(&message);
         }
     }

@@ -1,13 +1,13 @@
 //! Notices: stored records that notify a dispatcher, in whichever process it runs, of changes that others made to its
 //! group.
 //!
-//! A commit that adds to a group's failed messages, or revokes its claim, also writes a notice. The dispatcher watches for
+//! A commit that adds to a group's failed messages, drops messages, or revokes its claim, also writes a notice. The dispatcher watches for
 //! notices, acts, and deletes them with its next commit.
 
 use super::claim::OwnClaim;
 use crate::{
     error::StoreError,
-    tables::{Attempts, Group, GroupKeys, stamp_of, stamped},
+    tables::{Attempts, Group, GroupKeys, limits::Drops, stamp_of, stamped},
 };
 use bytes::Bytes;
 use outrigger_keyspace::{Direction, KeyRange, Level, Record, Space, Stamp, Write};
@@ -22,6 +22,8 @@ pub(crate) struct Notices {
     pub(crate) superseded: bool,
     /// Whether the group is paused, if it exists.
     pub(crate) paused: Option<bool>,
+    /// The last message that the topic has dropped at its limit, if any.
+    pub(crate) dropped_to: Option<Stamp>,
     /// The key of each notice, and the failed message that it names.
     pub(crate) entries: Vec<(Bytes, Option<(Stamp, Attempts)>)>,
     /// Whether there are more.
@@ -44,10 +46,11 @@ pub(crate) fn for_ended_claim(group: &GroupKeys) -> [Write; 2] {
     [Write::DeleteRange { range: KeyRange::prefix(group.notices.clone()) }, wake_up(group)]
 }
 
-/// Reads notices, as they are at `revision` or later.
+/// Reads notices, as they are at `revision` or later. `drops` is the key of the topic's [`Drops`].
 pub(crate) async fn read(
     space: Space,
     group: GroupKeys,
+    drops: Bytes,
     claimed: OwnClaim,
     revision: u64,
 ) -> Result<Notices, StoreError> {
@@ -61,6 +64,10 @@ pub(crate) async fn read(
     let registered = snapshot.get(&group.group).await?;
     let registered = registered.map(|value| Group::decode_record(value.bytes)).transpose()?;
     let paused = registered.map(|group| group.paused);
+    let drops = snapshot.get(&drops).await?;
+    let drops = drops.map(|value| Drops::decode_record(value.bytes)).transpose()?;
+    let dropped_to = drops.map(|drops| drops.through.into());
+
     let mut entries = Vec::with_capacity(page.entries.len());
     for entry in page.entries {
         let stamp = stamp_of(&entry.key)?;
@@ -68,5 +75,5 @@ pub(crate) async fn read(
         let attempts = attempts.map(|value| Attempts::decode_record(value.bytes)).transpose()?;
         entries.push((entry.key, attempts.map(|attempts| (stamp, attempts))));
     }
-    Ok(Notices { superseded, paused, entries, more: page.more })
+    Ok(Notices { superseded, paused, dropped_to, entries, more: page.more })
 }

@@ -80,6 +80,11 @@ impl AckSet {
         self.runs.insert(first, merged);
     }
 
+    /// How many ordinals are settled.
+    pub(super) fn count(&self) -> u64 {
+        self.next + self.runs.iter().map(|(first, run)| run.last - first + 1).sum::<u64>()
+    }
+
     /// The stamps of the runs, in order.
     pub(super) fn spans(&self) -> impl Iterator<Item = Span> + '_ {
         self.runs.values().map(|run| run.stamps)
@@ -158,6 +163,7 @@ mod tests {
                 }
                 let got: Vec<Span> = set.spans().collect();
                 prop_assert_eq!(&got, &spans);
+                prop_assert_eq!(set.count(), model.len() as u64);
                 prop_assert_eq!(set.runs.len(), spans.len());
                 let packed = pack(set.floor(), set.spans());
                 prop_assert_eq!(unpack(set.floor(), &packed).unwrap(), got);

@@ -7,12 +7,12 @@
 use super::prepared::PreparedPublish;
 use crate::{
     error::PublishError,
-    message::Once,
+    message::{NewMessage, Once},
     tables::{IDS, Published},
 };
 use futures_util::future::try_join_all;
-use outrigger_kernel::Deadline;
-use outrigger_keyspace::{Space, Stamp, StoreFault, TransactError, Tx};
+use outrigger_kernel::{Deadline, within};
+use outrigger_keyspace::{Level, Space, Stamp, StoreFault, TransactError, Tx};
 use outrigger_work::{
     idempotency::Receipt,
     once::{Remembered, recall, remember},
@@ -52,6 +52,28 @@ pub(super) async fn publish(
         Position::New(index) => committed.stamp(index),
     };
     Ok(places.into_iter().map(stamp).collect())
+}
+
+/// Whether each of `messages` has an id that `topic` has seen, so that publishing them appends nothing.
+pub(super) async fn are_all_known(
+    space: &Space,
+    broker: &str,
+    topic: &str,
+    messages: &[NewMessage],
+    deadline: Deadline,
+) -> Result<bool, PublishError> {
+    let mut keys = Vec::new();
+    for message in messages {
+        let Some(once) = &message.once else { return Ok(false) };
+        keys.push(IDS.key(&(broker.to_owned(), topic.to_owned(), once.id.clone())));
+    }
+
+    let reading = async {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        Ok::<_, StoreFault>(snapshot.get_many(&keys).await?.iter().all(Option::is_some))
+    };
+    let are_known = within(&**space.world(), deadline, reading).await;
+    Ok(are_known.map_err(|late| PublishError::Unavailable(late.to_string()))??)
 }
 
 async fn write(

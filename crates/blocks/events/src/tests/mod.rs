@@ -30,6 +30,7 @@ mod restart;
 mod spilling;
 mod stalls;
 mod sweeping;
+mod topic_limits;
 mod urgent;
 
 use crate::{

@@ -128,7 +128,9 @@ async fn publish(
     published.map(|()| Json::NULL).map_err(|fault| {
         let kind = match fault.effect() {
             Some(Effect::Unknown) => Kind::Failed,
-            _ if fault.is_refusal() => Kind::Denied,
+            _ if fault.is_refusal() && !outrigger_events::api::is_topic_full(&fault) => {
+                Kind::Denied
+            }
             _ => Kind::Unavailable,
         };
         Failure(kind, fault.message().to_owned())

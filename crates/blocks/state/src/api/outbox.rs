@@ -154,15 +154,18 @@ impl<'a> Transaction<'a> {
         let store = self.store;
         let started = store.host().world.mono();
         let mut planned = Vec::new();
+        let mut admissions = Vec::new();
         for ((pubsub, topic), events) in std::mem::take(&mut self.published) {
             let topic = Topic::find(store.host(), &pubsub, &topic)?;
             let (messages, types) =
                 messages(store, &topic, events, &BTreeMap::new(), trace).await?;
+            admissions.extend(topic.admit(&messages, store.space(), deadline).await?);
             self.also.extend(topic.plan(messages, store.space(), None).await?);
             planned.push((topic, types));
         }
 
         let result = self.commit_with_outbox(fences, trace, deadline).await;
+        drop(admissions);
         for (topic, types) in planned {
             topic.planned(&types, trace, started, &result);
         }
@@ -199,6 +202,7 @@ impl<'a> Transaction<'a> {
                 Box::pin(publisher.commit(&changes, &messages, deadline, apply)).await
             }
             (space, _) => {
+                let _admission = topic.admit(&messages, space, deadline).await?;
                 also.extend(topic.plan(messages, space, outbox.relay.as_ref()).await?);
                 store.apply_with(TRANSACT, changes, fences, also, deadline).await
             }

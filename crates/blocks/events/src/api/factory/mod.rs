@@ -1,6 +1,7 @@
 //! Builds brokers from their documents.
 
 mod retention;
+mod topic_limits;
 mod unconnected;
 
 use super::{
@@ -50,6 +51,7 @@ impl Factory for PubsubFactory {
 
     fn check(&self, _: &Component, settings: &Settings<'_>, is_external: bool) -> Vec<Issue> {
         let mut issues = retention::issues(settings, is_external);
+        issues.extend(topic_limits::read(settings, is_external).err());
         issues.extend(subscriber_wait::delay(settings).err());
         issues
     }
@@ -78,6 +80,7 @@ impl Factory for PubsubFactory {
             return Err(settings.unusable(CLAIM_CHECK_STORE, why).into());
         }
 
+        let limits = topic_limits::read(settings, backend == Backend::External)?;
         let group = settings.text("consumerID").unwrap_or(assembly.app_id);
         let mut streams = BTreeSet::new();
         let (in_flight, broker) = if backend == Backend::External {
@@ -88,7 +91,9 @@ impl Factory for PubsubFactory {
         } else {
             note_sharing(assembly, spec)?;
             streams.extend(retention::topics(settings, "streams"));
-            (in_flight, retention::embedded_broker(assembly, spec, group)?.into())
+            let broker = retention::embedded_broker(assembly, spec, group)?;
+            topic_limits::set_on_use(assembly, &broker, limits);
+            (in_flight, broker.into())
         };
 
         let pubsub = PubsubComponent {

@@ -51,10 +51,13 @@ pub struct TopicCounts {
     pub lag: u64,
     /// How many events wait for a retry, in all its groups.
     pub failed: u64,
+    /// How many unhandled events it has dropped at its limit, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<u64>,
 }
 
 impl From<&TopicStats> for TopicCounts {
-    fn from(TopicStats { topic, published, stored, groups }: &TopicStats) -> Self {
+    fn from(TopicStats { topic, published, stored, dropped, groups }: &TopicStats) -> Self {
         Self {
             topic: topic.clone(),
             stored: *stored,
@@ -62,6 +65,7 @@ impl From<&TopicStats> for TopicCounts {
             first_offset: published.saturating_sub(*stored),
             lag: groups.iter().map(|group| group.lag).max().unwrap_or_default(),
             failed: groups.iter().map(|group| group.failed).sum(),
+            dropped: (*dropped > 0).then_some(*dropped),
         }
     }
 }
