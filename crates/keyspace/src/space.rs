@@ -355,6 +355,17 @@ impl Tx {
         self.snapshot.get(key).await
     }
 
+    /// The snapshot that it reads, for reads without a conflict check.
+    #[must_use]
+    pub fn snapshot(&self) -> &dyn Snapshot {
+        &*self.snapshot
+    }
+
+    /// Makes the commit fail if `key` is written or deleted meanwhile, as if it had been read. The transaction must read something.
+    pub fn depend_on(&self, key: Bytes) {
+        self.update(|transaction| transaction.read_keys.push(key));
+    }
+
     /// Reads a page of `range`; the commit fails if anything in the part of the range covered by the page changes.
     ///
     /// # Errors

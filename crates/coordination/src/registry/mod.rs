@@ -239,6 +239,18 @@ impl Registry {
         Ok(STARTS.decode(starts.bytes)?.knows_all_apps)
     }
 
+    /// The incarnation from which on no process has had a release before 0.5. It changes only when such a process registers, so it
+    /// shows later that one has run.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn upgraded_since(snapshot: &dyn Snapshot) -> Result<u64, StoreFault> {
+        let stored = snapshot.get(&STARTS.key(&(String::new(),))).await?;
+        let starts =
+            stored.map(|value| STARTS.decode(value.bytes)).transpose()?.unwrap_or_default();
+        Ok(starts.upgraded_since.unwrap_or(starts.count + 1))
+    }
+
     /// The namespace and the id of an app, if `key` records that it has run.
     #[must_use]
     pub fn known_app(key: &[u8]) -> Option<(String, String)> {
@@ -292,9 +304,10 @@ impl Registry {
 
 async fn next_incarnation(tx: &Tx) -> Result<u64, TransactError<RegistryError>> {
     let key = (String::new(),);
-    let first = StartsRow { count: 0, knows_all_apps: true };
+    let first = StartsRow { count: 0, knows_all_apps: true, upgraded_since: None };
     let mut starts = tx.get(&STARTS, &key).await?.map_or(first, |(row, _)| row);
     starts.count += 1;
+    starts.upgraded_since.get_or_insert(starts.count);
     tx.put(&STARTS, &key, &starts, None);
     Ok(starts.count)
 }

@@ -123,6 +123,9 @@ pub(super) struct StartsRow {
     /// Whether each of them has entered its apps in [`KNOWN_APPS`]. A release that does not do so drops this field when it counts.
     #[prost(bool, tag = "2")]
     pub(super) knows_all_apps: bool,
+    /// The incarnation from which on all had release 0.5 or later. An earlier release drops this field when it counts.
+    #[prost(uint64, optional, tag = "3")]
+    pub(super) upgraded_since: Option<u64>,
 }
 
 #[cfg(test)]

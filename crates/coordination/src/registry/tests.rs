@@ -137,3 +137,27 @@ async fn profile_round_trips() {
     registry.announce(&instance("a", 1), std::slice::from_ref(&orders)).await.unwrap();
     assert_eq!(registry.processes().await.unwrap()[0].apps, [orders]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_start_of_an_earlier_release_changes_since_when_all_are_upgraded() {
+    use super::tables::{STARTS, StartsRow};
+    use outrigger_keyspace::{Level, Record, Write};
+
+    let registry = registry();
+    let upgraded_since = async || {
+        let snapshot = registry.space.snapshot(Level::Linearizable).await.unwrap();
+        Registry::upgraded_since(&*snapshot).await.unwrap()
+    };
+    assert_eq!(upgraded_since().await, 1);
+    registry.announce(&instance("a", 1), &[]).await.unwrap();
+    registry.announce(&instance("b", 2), &[]).await.unwrap();
+    assert_eq!(upgraded_since().await, 1);
+
+    // What release 0.4 writes when it registers.
+    let value = StartsRow { count: 3, knows_all_apps: true, upgraded_since: None }.encode_record();
+    let put = Write::Put { key: STARTS.key(&(String::new(),)), value, expires_at: None };
+    registry.space.write(vec![put]).await.unwrap();
+    assert_eq!(upgraded_since().await, 4);
+    registry.announce(&instance("c", 3), &[]).await.unwrap();
+    assert_eq!(upgraded_since().await, 4);
+}
