@@ -5,7 +5,7 @@
 mod external;
 mod unconnected;
 
-pub use external::{CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery};
+pub use external::{CONTEXT, ExternalStore, PARTITION_KEY, Shards};
 pub use unconnected::UnconnectedStore;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
     change::Change,
     error::{ApplyError, GetError},
     guard::Guarded,
+    indexed::Indexed,
     item::{Item, Listing},
     limits::KEYS_PER_READ_MAX,
     store::Store,
@@ -167,6 +168,15 @@ impl AnyStore {
     /// See [`ExternalStore::is_partitioned`].
     pub(crate) fn is_partitioned(&self) -> bool {
         matches!(self, Self::External(store) if store.is_partitioned())
+    }
+
+    /// Its indexes, if it can have any.
+    #[must_use]
+    pub fn indexed(&self) -> Option<&dyn Indexed> {
+        match self {
+            Self::Embedded(store) => Some(store),
+            Self::External(store) => store.indexed(),
+        }
     }
 
     /// Its operations with a guard, if it has them.

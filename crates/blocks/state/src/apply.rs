@@ -3,7 +3,7 @@
 //! The list is first *planned*, without touching the store: keys, etags and sizes are checked, records encoded, expiry
 //! times fixed. A plan without conditions is committed as a blind write, since no concurrent write could invalidate it.
 //! A plan with conditions (or fences) runs as a transaction: its conditions are checked against one snapshot, and the
-//! commit is refused if any of those keys has changed since.
+//! commit is refused if any of those keys has changed since. So does a plan that changes keys with [indexes](crate::index).
 
 use crate::{
     change::{Change, Concurrency, Set, Ttl},
@@ -31,6 +31,7 @@ const EXPIRY_MAX: Wall = Wall(253_402_300_799_999);
 struct Plan {
     writes: Vec<Write>,
     conditions: Vec<Condition>,
+    planned_at: Wall,
 }
 
 /// Conditions of a commit that lie outside the store's own keys, in the same key space.
@@ -127,17 +128,31 @@ impl Store {
         }
         let plan = self.plan(changes, also)?;
         self.check_deadline(deadline)?;
-        let is_blind = plan.conditions.is_empty() && fences.is_empty() && guard.is_empty();
-        if !is_blind || plan.writes.is_empty() {
-            // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
-            return Box::pin(self.commit_checked(&plan, (fences, guard), deadline)).await;
-        }
-
         let space = self.space();
-        match within(&**space.world(), deadline, space.write(plan.writes)).await {
-            Ok(committed) => Ok(committed?),
-            Err(_) => Err(StoreFault::Elapsed.into()),
+        let lease = match self.indexed_prefixes().lease(plan.planned_at) {
+            Some(lease) => lease,
+            None => Box::pin(self.indexed_prefixes().renew(space, deadline)).await?,
+        };
+
+        let is_blind = plan.conditions.is_empty()
+            && fences.is_empty()
+            && guard.is_empty()
+            && !self.changes_indexed_keys(lease.prefixes(), &plan.writes);
+        let committed = if !is_blind || plan.writes.is_empty() {
+            // Boxed: most writes are blind, and their futures should not be as large as a transaction's.
+            Box::pin(self.commit_checked(&plan, (fences, guard), lease.prefixes(), deadline))
+                .await?
+        } else {
+            match within(&**space.world(), deadline, space.write(plan.writes)).await {
+                Ok(committed) => committed?,
+                Err(_) => return Err(StoreFault::Elapsed.into()),
+            }
+        };
+
+        if lease.is_exceeded_at(committed.time) {
+            self.restart_builds_unknown_to(lease);
         }
+        Ok(committed)
     }
 
     /// Commits `plan` in a transaction that checks all conditions.
@@ -145,6 +160,7 @@ impl Store {
         &self,
         plan: &Plan,
         (fences, guard): (&[Fence], &Guard),
+        indexed_prefixes: &[String],
         deadline: Deadline,
     ) -> Result<Committed, ApplyError> {
         let body = |tx: Tx| async move {
@@ -160,6 +176,9 @@ impl Store {
             self.check(&plan.conditions, &tx).await?;
             for write in &plan.writes {
                 tx.write(write.clone());
+            }
+            for prefix in indexed_prefixes {
+                self.update_indexes(&tx, prefix, &plan.writes).await?;
             }
             Ok(())
         };
@@ -178,7 +197,7 @@ impl Store {
         // One stamp for all changes: they become visible together.
         let stamp = logical::stamp(&**self.space().world(), now);
         let writes = Vec::with_capacity(changes.len() + also.len());
-        let mut plan = Plan { writes, conditions: Vec::new() };
+        let mut plan = Plan { writes, conditions: Vec::new(), planned_at: now };
 
         for change in changes {
             let stored_key = self.stored_key(change.key()).map_err(ApplyError::Key)?;

@@ -4,15 +4,17 @@ use crate::api::{
     self,
     cached::{self, Backlog, backlogs},
     factory::{self, CacheFactory, PlainType, StoreFactory},
+    indexes::{self, IndexKeeper},
     leftovers::drain::{self, RelayBrokers},
     pending::Marks,
     per_app::PerApp,
 };
+use crate::tables::INDEX_BUILDS;
 use bytes::Bytes;
 use outrigger_command::failure::Failure;
 use outrigger_events::api::factory::Brokers;
 use outrigger_kernel::{AppName, BoxFuture, StorageName};
-use outrigger_keyspace::{Corrupt, Space};
+use outrigger_keyspace::{Corrupt, Record, Space};
 use outrigger_server::{
     Block, Components, Description, FromStore, Host,
     factory::{Assembly, Factory},
@@ -38,7 +40,7 @@ impl Block for StateBlock {
             rpcs: api::RPCS,
             errors: crate::codes::ALL,
             metrics: crate::metrics::DECLARED,
-            gauges: &crate::metrics::PENDING_WRITES,
+            gauges: &crate::metrics::GAUGES,
             tables: Some(0x0100..=0x01ff),
             ..Description::default()
         }
@@ -80,6 +82,7 @@ impl Lifecycle for StateBlock {
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         let components = host.components.load();
         cached::start_all(host, &components);
+        components.of::<IndexKeeper>().values().for_each(|keeper| keeper.start(&host.world));
         if let Some(space) = space(host) {
             api::queues::publishers(&components)
                 .for_each(|(_, publisher)| publisher.register_in(space));
@@ -90,6 +93,7 @@ impl Lifecycle for StateBlock {
 
     fn closed<'a>(&self, host: &'a Host) -> BoxFuture<'a, ()> {
         PerApp::of(host).marks.get().into_iter().for_each(|marks| marks.closed.cancel());
+        host.components.load().of::<IndexKeeper>().values().for_each(|keeper| keeper.stop());
         Box::pin(cached::close_all(host))
     }
 }
@@ -130,6 +134,12 @@ impl Storage for StateBlock {
     }
 
     fn pin_revision(&self, row: StoredRow<'_>, revision: u64) -> Result<Option<Bytes>, Corrupt> {
+        if row.table == INDEX_BUILDS.number() {
+            // Whether an index is complete depends on the registry of its range, which is not copied.
+            let mut builds = INDEX_BUILDS.decode(row.value.clone())?;
+            builds.restart();
+            return Ok(Some(builds.encode_record()));
+        }
         crate::etag::pinned(&row, revision)
     }
 
@@ -151,7 +161,7 @@ impl Erasure for StateBlock {
 
 impl Diagnostics for StateBlock {
     fn own_problems(&self, host: &Host) -> Vec<ListedProblem> {
-        api::problems::problems(host)
+        [api::problems::problems(host), indexes::problems(host)].concat()
     }
 
     fn stored_problems<'a>(
@@ -174,6 +184,7 @@ impl Diagnostics for StateBlock {
                 .await?
                 .into_iter()
                 .map(Backlog::sample)
+                .chain(indexes::samples(host))
                 .collect())
         })
     }

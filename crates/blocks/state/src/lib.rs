@@ -18,6 +18,7 @@
 //! | `api/outbox.rs`, `api/inbox.rs` | the events of a transaction; applying one only once |
 //! | `api/outbox_publisher/` | how the outbox of an external store is ordered and taken over |
 //! | `query/`, `api/search.rs` | what a query matches; how its results are paged |
+//! | `index/`, `indexed.rs`, `indexed_prefixes.rs` | how a query reads an index, and how the embedded store keeps one; the trait for that; what a writer knows of them |
 //! | `cache/` | how old a cached value can be, and how a pending write is flushed |
 //! | `counter.rs`, `encryption.rs` | counters that many write at once; how values are encrypted |
 //! | `any_store.rs`, `capabilities.rs` | a store of either kind, and the trait of connectors; what each feature needs of a store |
@@ -86,6 +87,9 @@ mod error;
 mod etag;
 mod guard;
 mod hot_keys;
+mod index;
+mod indexed;
+mod indexed_prefixes;
 mod item;
 mod limits;
 mod list;
@@ -97,15 +101,14 @@ mod read;
 mod recovery;
 mod rows;
 mod store;
+mod store_query;
 mod stored_key;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod walk;
 
-pub use any_store::{
-    AnyStore, CONTEXT, ExternalStore, PARTITION_KEY, Shards, StoreQuery, UnconnectedStore,
-};
+pub use any_store::{AnyStore, CONTEXT, ExternalStore, PARTITION_KEY, Shards, UnconnectedStore};
 pub use app_keys::AppKeys;
 pub use apply::expiry;
 pub use block::StateBlock;
@@ -118,11 +121,16 @@ pub use encryption::{Encryption, EncryptionError, EncryptionKey};
 pub use encryption_mark::EncryptionMark;
 pub use error::{ApplyError, GetError, Refusal, StoreStatus};
 pub use guard::{Guarded, GuardedItems};
+pub use indexed::{
+    Declaration, Index, IndexError, IndexPage, IndexPosition, IndexScan, IndexStatus, Indexed,
+    Upkeep,
+};
 pub use item::{Item, Listed, Listing};
 pub use limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX, OPERATIONS_MAX};
 pub use outrigger_kernel::markers::DENIED;
 pub use outrigger_server::key_prefix::{IllegalKey, KEY_SEPARATOR, KeyPrefix};
 pub use rows::Row;
 pub use store::Store;
+pub use store_query::StoreQuery;
 pub use stored_key::StoredKey;
 pub use walk::Walk;

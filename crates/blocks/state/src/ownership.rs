@@ -2,7 +2,9 @@
 
 use crate::{
     KEY_SEPARATOR, StoredKey,
-    tables::{COUNTERS, ENTRIES, INVALIDATIONS, MARKS, Tail},
+    tables::{
+        COUNTERS, ENTRIES, INDEX_BUILDS, INDEX_DEFINITIONS, INDEX_ROWS, INVALIDATIONS, MARKS, Tail,
+    },
 };
 use outrigger_kernel::AppName;
 use outrigger_server::ownership::{Owned, Owner, Ownership, StoredRow};
@@ -12,6 +14,12 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
     if [ENTRIES.number(), COUNTERS.number()].contains(&row.table) {
         let Tail(key) = row.part()?;
         return Ok(of_key(first, &key));
+    }
+
+    // An index is moved, restored and removed with its entries.
+    if [INDEX_DEFINITIONS.number(), INDEX_BUILDS.number(), INDEX_ROWS.number()].contains(&row.table)
+    {
+        return Ok(of_prefix(first, &row.text()?));
     }
 
     if row.table == MARKS.number() {
@@ -46,6 +54,10 @@ fn of_key(store: String, key: &str) -> Ownership {
         StoredKey::Outbox { shard_prefix, .. } => shard_prefix.unwrap_or_default(),
         StoredKey::CopyMark { .. } | StoredKey::Foreign(_) => key,
     };
+    of_prefix(store, with_prefix)
+}
+
+fn of_prefix(store: String, with_prefix: &str) -> Ownership {
     let (prefix, _) = with_prefix.split_once(KEY_SEPARATOR).unwrap_or_default();
     Ownership::of_key_prefix("state", store, prefix)
 }

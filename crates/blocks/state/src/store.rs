@@ -4,6 +4,7 @@ use crate::{
     IllegalKey,
     error::{ApplyError, GetError},
     etag,
+    indexed_prefixes::IndexedPrefixes,
     item::Item,
     tables::{Entry, Region},
 };
@@ -13,12 +14,14 @@ use outrigger_kernel::{
     logical::{self, HybridStamp},
 };
 use outrigger_keyspace::{Space, Value};
+use std::sync::Arc;
 
 /// A named region of a key space holding state entries. Cheap to clone; clones are the same store.
 #[derive(Clone, Debug)]
 pub struct Store {
     space: Space,
     region: Region,
+    indexed_prefixes: Arc<IndexedPrefixes>,
 }
 
 impl Store {
@@ -26,7 +29,9 @@ impl Store {
     /// two handles on the same region are the same store.
     #[must_use]
     pub fn new(space: Space, region: impl Into<String>) -> Self {
-        Self { space, region: Region::new(region.into()) }
+        let name = region.into();
+        let region = Region::new(name.clone());
+        Self { space, region, indexed_prefixes: Arc::new(IndexedPrefixes::new(name)) }
     }
 
     /// The key space of the store.
@@ -43,11 +48,16 @@ impl Store {
 
     /// The same store with the durability of `space`, which is its own key space.
     pub(crate) fn through(&self, space: &Space) -> Self {
-        Self { space: space.clone(), region: self.region.clone() }
+        let indexed_prefixes = Arc::clone(&self.indexed_prefixes);
+        Self { space: space.clone(), region: self.region.clone(), indexed_prefixes }
     }
 
     pub(crate) fn region(&self) -> &Region {
         &self.region
+    }
+
+    pub(crate) fn indexed_prefixes(&self) -> &IndexedPrefixes {
+        &self.indexed_prefixes
     }
 
     /// Validates `key`, and returns its stored form.

@@ -14,6 +14,9 @@
 //! | `0x0109` | app, cache, store | [`CacheQueue`]: the name under which its writes are in `0x0104` to `0x0107` |
 //! | `0x010a` | app, component, place or nothing | [`Destination`]: where the events of that outbox go |
 //! | `0x010b` | app | [`History`]: the queues that its runtimes have left, and the defaults that they have replaced |
+//! | `0x010c` | region, key prefix | [`IndexDefinitions`]: the indexes that every write of those keys maintains |
+//! | `0x010d` | region, key prefix | [`IndexBuilds`]: how far each is built, and which apps want it |
+//! | `0x010e` | region, key prefix, index, term, key without the prefix | [`IndexRow`]; expires with its entry |
 //!
 //! The key comes last and without a terminator, so every string prefix of a key is a byte prefix of its stored form:
 //! listing by prefix reads one range.
@@ -26,7 +29,7 @@ use outrigger_kernel::StorageName;
 use outrigger_keyspace::{Corrupt, KeyPart, KeyRange, KeyReader, Record, Stamp, Table, limits};
 use outrigger_server::names::JSON;
 use prost::{Message, encoding::encode_varint};
-use std::ops::Range;
+use std::{collections::BTreeMap, ops::Range};
 
 /// Every state entry of every region.
 pub(crate) const ENTRIES: Table<(String, Tail), Entry> = Table::new(0x0100);
@@ -47,6 +50,10 @@ pub(crate) const CACHE_QUEUES: Table<(StorageName, String, String), CacheQueue> 
 pub(crate) const DESTINATIONS: Table<(StorageName, String, String), Destination> =
     Table::new(0x010a);
 pub(crate) const HISTORIES: Table<(StorageName,), History> = Table::new(0x010b);
+pub(crate) const INDEX_DEFINITIONS: Table<(String, String), IndexDefinitions> = Table::new(0x010c);
+pub(crate) const INDEX_BUILDS: Table<(String, String), IndexBuilds> = Table::new(0x010d);
+pub(crate) const INDEX_ROWS: Table<(String, String, String, Bytes, Tail), IndexRow> =
+    Table::new(0x010e);
 
 /// A counter of the key space, which `Write::Add` changes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -148,6 +155,70 @@ pub(crate) struct Mark {
     pub(crate) saga: String,
 }
 
+/// Apart from [`IndexBuilds`], because each change of this row makes the writes in progress run again.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct IndexDefinitions {
+    #[prost(string, repeated, tag = "1")]
+    pub(crate) names: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct IndexBuilds {
+    /// The same indexes as in [`IndexDefinitions`].
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub(crate) by_name: BTreeMap<String, IndexBuild>,
+}
+
+impl IndexBuilds {
+    /// Has all indexes built again.
+    pub(crate) fn restart(&mut self) {
+        self.by_name.values_mut().for_each(|build| build.set_phase(IndexPhase::Declared));
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct IndexBuild {
+    /// By the storage name of an app, when one of its runtimes last declared the index, in milliseconds.
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub(crate) claims: BTreeMap<String, u64>,
+    #[prost(enumeration = "IndexPhase", tag = "2")]
+    pub(crate) phase: i32,
+    /// When it began to wait, or when the last batch was indexed.
+    #[prost(uint64, tag = "3")]
+    pub(crate) since_ms: u64,
+    /// The runtime that has indexed the last batch.
+    #[prost(fixed64, tag = "4")]
+    pub(crate) builder: u64,
+    /// The stored key of the last entry that the build has passed; empty at its start.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) after: Bytes,
+    /// How many entries the build has passed.
+    #[prost(uint64, tag = "6")]
+    pub(crate) entries: u64,
+    /// What `Registry::upgraded_since` returned when the build began.
+    #[prost(uint64, tag = "7")]
+    pub(crate) upgraded_since: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub(crate) enum IndexPhase {
+    /// Some writers may not maintain it.
+    Declared = 0,
+    /// The leases of such writers are running out.
+    Waiting = 1,
+    /// All writers maintain it, and the existing entries are being added.
+    Building = 2,
+    Ready = 3,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct IndexRow {
+    /// The entry's key without the prefix, if the key of this row has only its hash.
+    #[prost(string, optional, tag = "1")]
+    pub(crate) long_key: Option<String>,
+}
+
 /// The last part of a key: UTF-8 to the end, unescaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tail(pub(crate) String);
@@ -190,6 +261,11 @@ impl Region {
     /// All stored keys whose key begins with `prefix`.
     pub(crate) fn range(&self, prefix: &str) -> KeyRange {
         KeyRange::prefix(self.key(prefix))
+    }
+
+    /// The key inside `stored`, if that is a stored key of this region.
+    pub(crate) fn physical_key<'k>(&self, stored: &'k [u8]) -> Option<&'k str> {
+        str::from_utf8(stored.strip_prefix(&self.0[..])?).ok()
     }
 
     /// The key inside a stored key of this region.

@@ -56,6 +56,10 @@ const STATE: &[MetadataKey] = &[
         "allowUnencrypted",
         "whether a component without a primary key may write to an encrypted store",
     ),
+    used(
+        "indexes",
+        "the fields that queries find through an index, such as `city, status+day`; only in the embedded store and PostgreSQL",
+    ),
     used("outboxPublishPubsub outboxPublishTopic", "where transactions publish their events"),
     embedded(
         "encryptOutbox",

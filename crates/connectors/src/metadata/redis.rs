@@ -15,7 +15,7 @@ pub(super) const TABLES: &[Table] = &[
         types: "state.redis lock.redis configuration.redis bindings.redis",
         keys: &[
             no_effect("redeliverInterval processingTimeout", "only pubsub.redis delivers events"),
-            no_effect("queryIndexes", "queries use no index"),
+            no_effect("queryIndexes", "queries of Redis use no index"),
         ],
     },
 ];

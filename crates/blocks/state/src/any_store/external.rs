@@ -6,7 +6,9 @@ use crate::{
     change::{Change, Consistency},
     error::{ApplyError, GetError},
     guard::Guarded,
+    indexed::Indexed,
     item::{Item, Listed, Listing},
+    store_query::StoreQuery,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::{
@@ -19,22 +21,6 @@ pub const CONTEXT: &str = "outrigger-context";
 
 /// The metadata by which a [partitioned](ExternalStore::is_partitioned) store places a key.
 pub const PARTITION_KEY: &str = "partitionKey";
-
-/// A query that an external store evaluates itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct StoreQuery {
-    /// The outermost operator of the filter, with its operand as JSON.
-    pub filter: Option<(String, String)>,
-    /// Each path, and whether it is sorted in descending order.
-    pub sort: Vec<(String, bool)>,
-    /// `None` for all results.
-    pub limit: Option<usize>,
-    /// The store's token from the page before; empty for the first page.
-    pub token: String,
-    /// The metadata of the request.
-    pub metadata: BTreeMap<String, String>,
-}
 
 /// An external state store. Keys are physical: they include the [`KeyPrefix`](crate::KeyPrefix).
 ///
@@ -141,6 +127,11 @@ pub trait ExternalStore: Send + Sync + 'static {
 
     /// Its operations with a guard, if it can be a shard.
     fn guarded(&self) -> Option<&dyn Guarded> {
+        None
+    }
+
+    /// Its indexes, if it can have any.
+    fn indexed(&self) -> Option<&dyn Indexed> {
         None
     }
 

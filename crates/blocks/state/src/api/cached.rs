@@ -188,7 +188,7 @@ impl Backlog {
 
     pub(crate) fn sample(self) -> Sample {
         Sample {
-            gauge: &PENDING_WRITES[0],
+            gauge: PENDING_WRITES,
             labels: vec![self.owner.0.into(), self.owner.1],
             value: self.writes as f64,
         }

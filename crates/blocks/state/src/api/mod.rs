@@ -11,6 +11,7 @@ mod grpc;
 mod heat;
 pub mod http;
 mod inbox;
+pub(crate) mod indexes;
 pub(crate) mod leftovers;
 pub mod messages;
 mod metadata;

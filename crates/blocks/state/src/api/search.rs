@@ -3,6 +3,8 @@
 //! A store may return more entries than it was asked for, and has a token only for the end of each of its pages. So a page of
 //! ours may end inside one of the store's, and its token then carries the few keys that are left of that.
 
+mod indexed;
+
 use super::{
     inbox::{PREFIX, RECEIPT_PREFIX, is_marker},
     metadata::flag,
@@ -11,6 +13,8 @@ use super::{
 use crate::{
     ANSWER_BYTES_MAX, AnyStore, Encryption, ExternalStore, Item, KEY_SEPARATOR, Listed, StoreQuery,
     codes,
+    index::Cursor,
+    metrics::count_query,
     query::{Comparable, Query},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -79,6 +83,47 @@ struct Ranked {
     item: Item,
 }
 
+impl Ranked {
+    fn into_found(self) -> Found {
+        (self.key, Ok(self.item))
+    }
+}
+
+/// Adds those of `entries` that match `query` and come after `cursor`.
+fn add_matches(
+    best: &mut Vec<Ranked>,
+    entries: Vec<Found>,
+    query: &Query,
+    cursor: Option<&Cursor>,
+) -> Result<(), Fault> {
+    for (key, item) in entries {
+        let item = item?;
+        let Some(rank) = query.rank(&item.data) else { continue };
+        let follows = |cursor: &Cursor| {
+            query.compare(&rank, &cursor.rank).then_with(|| key.cmp(&cursor.key)).is_gt()
+        };
+        if cursor.is_none_or(follows) {
+            best.push(Ranked { rank, key, item });
+        }
+    }
+    Ok(())
+}
+
+/// Sorts `best`, and keeps its first `wanted` keys.
+fn keep_first(best: &mut Vec<Ranked>, wanted: usize, query: &Query) {
+    best.sort_by(|left, right| {
+        query.compare(&left.rank, &right.rank).then_with(|| left.key.cmp(&right.key))
+    });
+    // Redis may list a key twice, and a write may move an entry to a part of an index that is read later.
+    let mut seen = BTreeSet::new();
+    best.retain(|ranked| seen.len() < wanted && seen.insert(ranked.key.clone()));
+}
+
+fn check_size(best: &[Ranked]) -> Result<(), Fault> {
+    let bytes: usize = best.iter().map(|ranked| ranked.item.data.len()).sum();
+    if bytes > ANSWER_BYTES_MAX { Err(too_many_bytes()) } else { Ok(()) }
+}
+
 /// How many of the app's entries to skip, and the store's token from which they count.
 fn split_token(token: &str) -> (usize, String) {
     if let Some(rest) = token.strip_prefix(INSIDE_PAGE)
@@ -102,6 +147,8 @@ pub(super) struct Search<'a> {
     spent: Effort,
     /// Compared with `spent` between the pages of the store, so the last page may go beyond it.
     allowed: Effort,
+    /// The name of an index that would serve the query if it were ready.
+    unready_index: Option<String>,
 }
 
 impl<'a> Search<'a> {
@@ -113,7 +160,14 @@ impl<'a> Search<'a> {
         if prefix.contains(KEY_SEPARATOR) || prefix.contains('\0') {
             return Err(malformed("a prefix has neither || nor a null character"));
         }
-        Ok(Self { store, prefix, deadline, spent: Effort::default(), allowed: PAGE })
+        Ok(Self {
+            store,
+            prefix,
+            deadline,
+            spent: Effort::default(),
+            allowed: PAGE,
+            unready_index: None,
+        })
     }
 
     /// Up to `limit` entries after `token`, and the token of the next page if there is one.
@@ -138,7 +192,7 @@ impl<'a> Search<'a> {
     ) -> Result<(Vec<Found>, String), Fault> {
         let prefix = metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case("prefix"));
         let mut search = Search::new(store, prefix.map_or("", |(_, prefix)| prefix), deadline)?;
-        let query = Query::parse(text)
+        let mut query = Query::parse(text)
             .map_err(|why| malformed(&format!("the query cannot be read: {why}")))?;
         let is_partial = flag(metadata, "partial")?;
         let limit = query.limit.unwrap_or(usize::MAX);
@@ -154,6 +208,11 @@ impl<'a> Search<'a> {
             return Box::pin(search.delegate(&**system, query, is_partial)).await;
         }
 
+        if !is_partial && let Some(page) = Box::pin(search.by_position(&mut query)).await? {
+            return Ok(page);
+        }
+        count_query(&store.host.metrics, &store.component.name, false);
+
         // As in Dapr, the token of a sorted query is an offset, and every page that has results has a token.
         let offset = query.token.parse::<usize>().ok();
         let is_paged_with_results = |found: &[Found]| query.limit.is_some() && !found.is_empty();
@@ -163,7 +222,8 @@ impl<'a> Search<'a> {
                 None if query.token.is_empty() => 0,
                 None => return Err(wrong_token()),
             };
-            let found = search.sorted(&query, offset, limit).await?;
+            let best = search.sorted(&query, None, offset.saturating_add(limit)).await?;
+            let found: Vec<_> = best.into_iter().skip(offset).map(Ranked::into_found).collect();
             let token = if is_paged_with_results(&found) {
                 (offset + found.len()).to_string()
             } else {
@@ -246,45 +306,31 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Reads all entries, and keeps only those that may be among the first `offset + limit`.
+    /// Reads all entries, and keeps only the first `wanted` results after `cursor`.
     async fn sorted(
         &mut self,
         query: &Query,
-        offset: usize,
-        limit: usize,
-    ) -> Result<Vec<Found>, Fault> {
+        cursor: Option<&Cursor>,
+        wanted: usize,
+    ) -> Result<Vec<Ranked>, Fault> {
         let mut best = Vec::new();
         let mut after = None;
-        let wanted = offset.saturating_add(limit);
         loop {
             let (entries, next) = self.next_page(after.as_deref(), STEP_MAX).await?;
             if self.spent.entries > QUERY.entries || (next.is_some() && self.is_spent()) {
                 return Err(self.too_large());
             }
-            for (key, item) in entries {
-                let item = item?;
-                if let Some(rank) = query.rank(&item.data) {
-                    best.push(Ranked { rank, key, item });
-                }
-            }
+            add_matches(&mut best, entries, query, cursor)?;
 
             // Before the end, a sort is worth its time only when it can drop half of the entries.
             if next.is_none() || best.len() / 2 > wanted {
-                best.sort_by(|left, right| {
-                    query.compare(&left.rank, &right.rank).then_with(|| left.key.cmp(&right.key))
-                });
-                // Redis may list a key twice.
-                best.dedup_by(|left, right| left.key == right.key);
-                best.truncate(wanted);
+                keep_first(&mut best, wanted, query);
             }
-            if best.iter().map(|ranked| ranked.item.data.len()).sum::<usize>() > ANSWER_BYTES_MAX {
-                return Err(too_many_bytes());
-            }
+            check_size(&best)?;
 
             after = next;
             if after.is_none() {
-                let page = best.into_iter().skip(offset);
-                return Ok(page.map(|Ranked { key, item, .. }| (key, Ok(item))).collect());
+                return Ok(best);
             }
         }
     }
@@ -421,6 +467,14 @@ impl<'a> Search<'a> {
     }
 
     fn too_large(&self) -> Fault {
+        if let Some(index) = &self.unready_index {
+            let message = format!(
+                "the query needs the index {index} of the state store {}, which is not ready yet; outrigger doctor shows how far it is",
+                self.store.component.name
+            );
+            return Fault::new(&codes::STATE_QUERY_TOO_LARGE, message);
+        }
+
         if self.spent.requests >= self.allowed.requests {
             // Redis scans all its keys for any prefix, so the usual remedy may not help.
             let message = format!(

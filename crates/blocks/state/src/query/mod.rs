@@ -1,15 +1,18 @@
 //! Queries over the JSON values of a store: a filter, an order and a page. They are evaluated here and not by the store, so
 //! every store that can list its keys gives the same result.
 
+mod constraints;
 mod document;
 mod error;
+mod field;
 #[cfg(test)]
 mod tests;
 mod value;
 
-pub(crate) use value::Comparable;
+pub(crate) use field::indexed_value;
+pub(crate) use value::{Comparable, Decimal};
 
-use crate::any_store::StoreQuery;
+use crate::store_query::StoreQuery;
 use error::QueryError;
 use outrigger_resources::json::{Json, without_bom};
 use outrigger_server::http::json::{check_unknown_field, why_unread};
@@ -82,12 +85,10 @@ impl Query {
 
     /// The query in the form that a store gets, with the `metadata` of its request.
     pub(crate) fn for_store(self, metadata: BTreeMap<String, String>) -> StoreQuery {
-        let sort = self.sort.into_iter();
+        let sort = self.sort_fields();
         StoreQuery {
             filter: self.written_filter.map(|(operator, operand)| (operator, operand.to_string())),
-            sort: sort
-                .map(|SortKey { path, is_descending }| (path.0.join("."), is_descending))
-                .collect(),
+            sort,
             limit: self.limit,
             token: self.token,
             metadata,
@@ -229,7 +230,11 @@ impl Path {
         if text.split('.').any(str::is_empty) {
             return Err(QueryError::Path(text.to_owned()));
         }
-        Ok(Self(text.split('.').map(str::to_owned).collect()))
+        Ok(Self::split(text))
+    }
+
+    fn split(text: &str) -> Self {
+        Self(text.split('.').map(str::to_owned).collect())
     }
 
     /// Null if there is none.

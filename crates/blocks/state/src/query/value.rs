@@ -1,11 +1,14 @@
 //! A total order of JSON values, in which numbers compare by their exact value, however they are written.
 
 use outrigger_resources::json::Json;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cmp::Reverse;
 
 /// A JSON value. Values of different types are in the order of the variants, and texts in that of their code points.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+///
+/// Page tokens have its serialized form, and clients hold those across upgrades.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Comparable {
     Null,
     Bool(bool),
@@ -16,7 +19,7 @@ pub(crate) enum Comparable {
 }
 
 /// A number. A magnitude is the exponent and the digits of `0.DIGITS * 10^EXPONENT`, without zeros at either end.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Decimal {
     Negative(Reverse<(i64, String)>),
     Zero,

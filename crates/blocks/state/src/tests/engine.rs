@@ -81,6 +81,9 @@ async fn a_get_is_one_snapshot_and_a_plain_set_is_one_commit() {
     let (engine, store) = store_with(Behaviour::Healthy);
     let calls =
         || (engine.snapshots.swap(0, Ordering::SeqCst), engine.commits.swap(0, Ordering::SeqCst));
+    // The first write in ten seconds looks for indexes.
+    set(&store, Set::new("k", "u")).await.unwrap();
+    assert_eq!(calls(), (1, 1));
     set(&store, Set::new("k", "v")).await.unwrap();
     assert_eq!(calls(), (0, 1));
     let item = store.get("k").await.unwrap().unwrap();

@@ -1,6 +1,6 @@
 //! Builds a component of the type `state.cached`.
 
-use super::{CACHE_TYPE, adoption, is_cache};
+use super::{CACHE_TYPE, adoption, indexes, is_cache};
 use crate::{
     CacheSettings, Capability,
     api::{CachedComponent, StateComponent},
@@ -95,6 +95,9 @@ fn read_settings(
     store: &str,
     owner: Owner,
 ) -> Result<CacheSettings, Issue> {
+    if settings.text(indexes::SETTING).is_some() {
+        return Err(settings.unusable(indexes::SETTING, "give it to the store behind the cache"));
+    }
     let writes_back = match settings.text("writes").map(str::to_ascii_lowercase).as_deref() {
         None | Some("through") => false,
         Some("back") => true,

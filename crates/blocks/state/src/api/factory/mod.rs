@@ -6,6 +6,7 @@ mod adoption;
 mod cached;
 mod dapr_data;
 mod encryption;
+mod indexes;
 mod outbox;
 
 pub(crate) use cached::CacheFactory;
@@ -104,8 +105,16 @@ impl<T: StoreType> Factory for StoreFactory<T> {
         T::parts(component)
     }
 
-    fn check(&self, component: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {
+    fn check(
+        &self,
+        component: &Component,
+        settings: &Settings<'_>,
+        is_external: bool,
+    ) -> Vec<Issue> {
+        let can_have_indexes =
+            T::TYPES == PlainType::TYPES && (!is_external || indexes::is_postgres(component));
         let found = [
+            indexes::read(component, settings, can_have_indexes).err(),
             encryption::unfinished_switch(component, settings),
             T::check(settings),
             encryption::keys(component, settings).err(),
@@ -161,6 +170,7 @@ impl<T: StoreType> Factory for StoreFactory<T> {
             }
         }
 
+        indexes::add_keeper(assembly, spec, &state)?;
         let adopts = adoption::read(assembly, spec)?;
         state.outbox = outbox::start(assembly, spec, &state, adopts.as_ref())?;
         if let Some(adopts) = adopts {

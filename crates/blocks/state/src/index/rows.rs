@@ -1,0 +1,77 @@
+//! [`Rows`]: the rows of one index in the embedded store.
+
+use super::term::Term;
+use crate::{
+    KEY_SEPARATOR,
+    indexed::Index,
+    store::Store,
+    tables::{Entry, INDEX_ROWS, IndexRow},
+};
+use bytes::Bytes;
+use outrigger_keyspace::{KeyPart, KeyRange, Record};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// How many entries are fetched at once, so that large values are not all in memory.
+pub(super) const ENTRIES_PER_FETCH: usize = 32;
+
+pub(super) struct Rows {
+    index: Index,
+    /// What their stored keys begin with.
+    start: Bytes,
+    prefix_bytes: usize,
+}
+
+/// The row of one entry.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+}
+
+impl Rows {
+    pub(super) fn new(store: &Store, prefix: &str, index: Index) -> Self {
+        let (region, owned_prefix) = store.index_key(prefix);
+        let start = INDEX_ROWS.start_with(&(region, owned_prefix, index.name().to_owned()));
+        Self { index, start, prefix_bytes: prefix.len() }
+    }
+
+    pub(super) fn range(&self) -> KeyRange {
+        KeyRange::prefix(self.start.clone())
+    }
+
+    /// The row of the entry with the stored `value`, whose `key` is given without the prefix.
+    pub(super) fn row(&self, key: &str, value: &Bytes) -> Row {
+        if self.prefix_bytes + key.len() > Index::KEY_BYTES_MAX {
+            let hash = format!("{:032x}", xxh3_128(key.as_bytes()));
+            let value = IndexRow { long_key: Some(key.to_owned()) }.encode_record();
+            return Row { key: self.stored_key(Index::UNORDERED.to_vec(), &hash), value };
+        }
+        // A damaged entry counts as null, so that it can still be overwritten, and stops no build.
+        let data = Entry::from_stored(value.clone()).map(|entry| entry.data).unwrap_or_default();
+        Row { key: self.stored_key(Term::of(&self.index, &data).bytes, key), value: Bytes::new() }
+    }
+
+    /// The same as `INDEX_ROWS.key`, without a copy of each part.
+    pub(super) fn stored_key(&self, term: Vec<u8>, key: &str) -> Bytes {
+        // Twice the term, since its zeros are escaped.
+        let mut stored = Vec::with_capacity(self.start.len() + 2 * term.len() + 2 + key.len());
+        stored.extend_from_slice(&self.start);
+        Bytes::from(term).write(&mut stored);
+        stored.extend_from_slice(key.as_bytes());
+        stored.into()
+    }
+}
+
+impl Store {
+    /// The key of the definitions and the builds for the keys with `prefix`.
+    pub(super) fn index_key(&self, prefix: &str) -> (String, String) {
+        (self.indexed_prefixes().region.clone(), prefix.to_owned())
+    }
+
+    /// The key without `prefix`, if `stored` is the key of a value with that prefix. The keys of counters, actors and marks have a
+    /// separator after it, and so have those of other apps if the prefix is empty.
+    pub(super) fn indexed_key<'k>(&self, prefix: &str, stored: &'k [u8]) -> Option<&'k str> {
+        let key = self.region().physical_key(stored)?.strip_prefix(prefix)?;
+        (!key.is_empty() && !key.contains(KEY_SEPARATOR)).then_some(key)
+    }
+}
