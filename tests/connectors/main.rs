@@ -15,6 +15,7 @@ mod delivery;
 mod encryption;
 mod engine_postgres;
 mod engine_postgres_node;
+mod indexes;
 mod interrupted_streams;
 mod kafka;
 mod kafka_avro;

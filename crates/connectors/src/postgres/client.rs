@@ -121,6 +121,26 @@ impl PostgresClient {
         target.hosts.connect(&*context.world, connect).await
     }
 
+    /// Runs `statements` one by one on a connection of their own. They are in no transaction, and have no deadline.
+    pub(super) async fn run_alone(&self, statements: &[String]) -> Result<(), PostgresFault> {
+        let (client, connection) = self.connect().await.map_err(|error| self.explain(&error))?;
+        let running = async {
+            // Behind a pooler, the setting would reach other clients.
+            if self.names_statements() {
+                client.batch_execute("SET statement_timeout = 0").await?;
+            }
+            for statement in statements {
+                client.batch_execute(statement).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        tokio::select! {
+            biased;
+            result = running => result.map_err(|error| self.explain(&error)),
+            _ = connection => Err(self.lost()),
+        }
+    }
+
     /// The result of a ping that has asked whether the server is read-only.
     fn judge(&self, is_read_only: Result<bool, PostgresFault>) -> Result<(), PostgresFault> {
         if is_read_only? && self.0.writes.load(Ordering::Relaxed) {

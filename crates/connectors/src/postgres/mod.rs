@@ -8,6 +8,7 @@
 //! | `pooler.rs` | whether statements may have names |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
+//! | `state/indexes.rs`, `state/index_sql.rs` | their indexes |
 //! | `configuration.rs` | configuration, in a table of the user's own |
 //! | `binding.rs`, `parameters.rs`, `columns.rs` | the SQL output binding |
 //! | `two_phase.rs` | that binding as a participant of two-phase commit |

@@ -4,6 +4,9 @@
 //! request against what was there before, and of several changes to one key the last is made. They are made in the order of
 //! their keys, so that two requests wait for each other in one direction only.
 
+mod index_sql;
+mod indexes;
+
 use super::{
     client::PostgresClient,
     fault::PostgresFault,
@@ -19,7 +22,7 @@ use outrigger_keyspace::limits;
 use outrigger_resources::{Issue, Settings};
 use outrigger_state::{
     ApplyError, Change, Concurrency, ExternalStore, GetError, Guarded, GuardedItems, IllegalKey,
-    Item, Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
+    Indexed, Item, Listed, Listing, OPERATIONS_MAX, StoreStatus, Ttl,
 };
 use serde::de::IgnoredAny;
 use std::{
@@ -76,11 +79,15 @@ struct StateStoreInner {
     has_guard_function: AtomicBool,
     /// Held while the tables are created or migrated, so that concurrent requests do that once.
     preparing: Mutex<()>,
+    index_change: parking_lot::Mutex<indexes::IndexChange>,
 }
 
 /// The SQL statements of a store. All writes have the same parameters: `$1` the key, `$2` the data, `$3` whether the
 /// data is binary rather than JSON, `$4` the TTL in milliseconds, `$5` the etag.
 struct Statements {
+    /// What a read selects, and the condition that a row has not expired.
+    columns: String,
+    live: String,
     /// Reads a single key: with a list of keys, the server plans the query again each time.
     get: Sql,
     get_many: Sql,
@@ -160,6 +167,7 @@ impl StateStore {
             has_tables: AtomicBool::new(false),
             has_tried_tables: AtomicBool::new(false),
             preparing: Mutex::default(),
+            index_change: parking_lot::Mutex::default(),
         });
         context.offer_ping(&inner, |inner| async move { inner.ping().await });
 
@@ -558,6 +566,8 @@ impl Statements {
                 ),
                 [],
             ),
+            columns,
+            live,
         }
     }
 }
@@ -620,6 +630,10 @@ impl ExternalStore for StateStore {
     }
 
     fn guarded(&self) -> Option<&dyn Guarded> {
+        Some(self)
+    }
+
+    fn indexed(&self) -> Option<&dyn Indexed> {
         Some(self)
     }
 

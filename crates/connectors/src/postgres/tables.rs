@@ -21,7 +21,7 @@ pub(super) enum Version {
 pub(super) struct Tables {
     pub(super) version: Version,
     pub(super) state: String,
-    settings: String,
+    pub(super) settings: String,
     progress: String,
     cleaned: String,
 }
