@@ -62,6 +62,7 @@ const MEASURES: [(&str, Measure); 57] = [
     ("idempotency", measure::idempotency::run),
     ("data", measure::data::run),
     ("listing", measure::data::listing),
+    ("indexes", measure::indexes::run),
     ("shards", measure::spread::shards),
     ("sites", measure::spread::sites),
     ("cassandra", measure::connectors::cassandra::run),

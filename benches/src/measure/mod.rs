@@ -22,6 +22,7 @@ pub(crate) mod herd;
 pub(crate) mod http;
 pub(crate) mod idempotency;
 pub(crate) mod idle;
+pub(crate) mod indexes;
 pub(crate) mod instances;
 pub(crate) mod invoke;
 pub(crate) mod large;
