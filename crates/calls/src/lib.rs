@@ -103,8 +103,8 @@ pub use fallback::{CallFallback, FallbackSettings, GrpcFallback, StaticAnswer, i
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use http_client::{
     AddressScope, BadTls, BodyError, ClientTls, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer,
-    REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, Timeouts, Trust, is_hop_by_hop, poll_read_in_budget,
-    remove_headers, resolve, strip_hop_by_hop,
+    REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, TcpHost, Timeouts, Trust, is_hop_by_hop,
+    poll_read_in_budget, remove_headers, resolve, strip_hop_by_hop,
 };
 pub use invoke::{
     Alternate, Alternates, AttemptLog, CallOptions, CallPolicy, FAILURES, Forwarding, HeaderEdits,

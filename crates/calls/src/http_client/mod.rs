@@ -33,6 +33,7 @@ mod request;
 mod resolver;
 mod retry_buffer;
 mod stream;
+mod tcp_host;
 pub(crate) mod timeout_headers;
 mod timeouts;
 mod tls;
@@ -58,6 +59,7 @@ pub(crate) use request::{AGENT, Field, Outgoing, Upload, correct_length, is_grpc
 pub use request::{REPLAY_BYTES_MAX, is_hop_by_hop, remove_headers, strip_hop_by_hop};
 pub use resolver::resolve;
 pub(crate) use retry_buffer::{RetryMemory, Spare};
+pub use tcp_host::TcpHost;
 pub use timeouts::{IDLE_DEFAULT, STREAM_IDLE_DEFAULT, Timeouts};
 pub use tls::ClientTls;
 pub(crate) use tls::Security;

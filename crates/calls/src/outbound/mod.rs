@@ -8,7 +8,7 @@ pub(crate) use redirects::{FirstHop, is_redirected};
 
 use crate::{
     Base, Body, CallError, ClientTls, ConnectionLimits, External, HttpEndpoint, Instances,
-    ServiceLocation, Target, Timeouts, body,
+    ServiceLocation, Target, TcpHost, Timeouts, body,
     directory::external::{Network, next_hop},
     discovery::DnsClient,
     failover::any_instance,
@@ -185,6 +185,12 @@ impl OutboundClient {
         let timeout = self.settings.connect_timeout;
         let connector = Connector::new(address, Protocol::Http2, Security::Plain, timeout);
         Dialer { connector: Arc::new(connector), world: Arc::clone(&self.world) }
+    }
+
+    /// A host for plain connections, which take no proxy. The addresses of its name are cached.
+    #[must_use]
+    pub fn tcp_host(&self, name: &str, port: u16) -> TcpHost {
+        TcpHost::new(name, port, self.dns.clone())
     }
 
     fn proxy_route(&self, base: &Base) -> Option<Arc<ProxyRoute>> {

@@ -16,11 +16,14 @@ use outrigger_kernel::{BoxFuture, Deadline, within};
 use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::{
+    net::TcpStream,
+    sync::{OwnedSemaphorePermit, oneshot},
+};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::{either::Either, sync::CancellationToken, task::task_tracker::TaskTrackerToken};
 
@@ -50,6 +53,39 @@ pub struct Client {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// A connection that is not served as HTTP. Nothing but a header of the PROXY protocol has been read from it.
+#[derive(Debug)]
+pub struct RawConnection {
+    /// Its socket.
+    pub socket: TcpStream,
+    /// The address of the client.
+    pub source: SocketAddr,
+    /// The address that the client has connected to.
+    pub destination: SocketAddr,
+    /// It counts towards the limit of its port for as long as it has this.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl RawConnection {
+    async fn accept(
+        mut socket: TcpStream,
+        requests: &dyn ClientRequests,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> io::Result<Self> {
+        let mut source = socket.peer_addr()?;
+        let mut destination = socket.local_addr()?;
+        if requests.expects_proxy_header(source.ip().to_canonical())
+            && let Some(proxied) = proxy_protocol::read_addresses(&mut socket).await?
+        {
+            source = proxied.source;
+            destination = proxied.destination;
+        }
+        source.set_ip(source.ip().to_canonical());
+        destination.set_ip(destination.ip().to_canonical());
+        Ok(Self { socket, source, destination, _permit: permit })
+    }
+}
+
 /// Answers the requests at one port.
 pub trait ClientRequests: Send + Sync + 'static {
     /// The configuration for a new connection, if the port has TLS.
@@ -59,6 +95,14 @@ pub trait ClientRequests: Send + Sync + 'static {
     fn expects_proxy_header(&self, _peer: IpAddr) -> bool {
         false
     }
+
+    /// Whether a new connection goes to [`Self::take_over`], and is not served as HTTP.
+    fn is_raw(&self) -> bool {
+        false
+    }
+
+    /// Serves a connection from now on. It outlasts the port, whose drain does not wait for it.
+    fn take_over(&self, _connection: RawConnection) {}
 
     /// Answers a request. One that asks for an upgrade has the extension [`Upgrading`].
     fn answer(
@@ -105,8 +149,10 @@ async fn handshake(
             &socket2::SockRef::from(&*tcp),
             KERNEL_UNSENT_BYTES,
         ));
-        if requests.expects_proxy_header(address) {
-            address = proxy_protocol::read_client(tcp).await?.unwrap_or(address);
+        if requests.expects_proxy_header(address)
+            && let Some(proxied) = proxy_protocol::read_addresses(tcp).await?
+        {
+            address = proxied.source.ip().to_canonical();
         }
     }
 
@@ -140,7 +186,7 @@ pub fn serve_clients(
 
     let web = server.web_server(builder);
     Box::pin(async move {
-        let serve = |socket, permit| {
+        let serve = |socket: Socket, permit| {
             let world = Arc::clone(&world);
             let shutdown = Arc::clone(&server.shutdown);
             let requests = Arc::clone(&requests);
@@ -149,6 +195,22 @@ pub fn serve_clients(
             let cut = shutdown.cut.clone();
             async move {
                 let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
+                let socket = match socket {
+                    Either::Left(tcp) if requests.is_raw() => {
+                        let accepting = RawConnection::accept(tcp, &*requests, permit);
+                        let accepting = Box::pin(within(&*world, until, accepting));
+                        match shutdown.drain.run_until_cancelled(accepting).await {
+                            Some(Ok(Ok(connection))) => requests.take_over(connection),
+                            Some(Ok(Err(error))) => {
+                                tracing::debug!(%error, "a client's handshake has failed");
+                            }
+                            _ => {}
+                        }
+                        return;
+                    }
+                    socket => socket,
+                };
+
                 let accepting =
                     Box::pin(within(&*world, until, handshake(socket, &*requests, permit)));
                 let (stream, client) = match shutdown.drain.run_until_cancelled(accepting).await {

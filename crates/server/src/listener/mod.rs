@@ -60,7 +60,7 @@ use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
 use web::WebServer;
 
 pub use browsers::{BrowserRequests, serve_browsers};
-pub use clients::{Client, ClientRequests, Upgrading, serve_clients};
+pub use clients::{Client, ClientRequests, RawConnection, Upgrading, serve_clients};
 pub use connection::{HOST_KEEP_ALIVE, HOST_PING, KeepAlive};
 pub use direct::{DirectCallers, serve_direct};
 pub use hosts::{

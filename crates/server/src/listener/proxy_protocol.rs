@@ -1,13 +1,13 @@
 //! The PROXY protocol, versions 1 and 2: a load balancer begins a connection with the address of its client.
 
-use proxy_header::{Error, ParseConfig, ProxyHeader};
-use std::{io, net::IpAddr};
+use proxy_header::{Error, ParseConfig, ProxiedAddress, ProxyHeader};
+use std::io;
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 const HEADER_BYTES_MAX: usize = 4 << 10;
 
 /// Reads the header, and nothing after it. `None` for a connection of the balancer's own, such as a health check.
-pub(super) async fn read_client(socket: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+pub(super) async fn read_addresses(socket: &mut TcpStream) -> io::Result<Option<ProxiedAddress>> {
     let mut bytes = vec![0; HEADER_BYTES_MAX];
     let mut taken = 0;
     loop {
@@ -18,10 +18,9 @@ pub(super) async fn read_client(socket: &mut TcpStream) -> io::Result<Option<IpA
 
         match ProxyHeader::parse(&bytes[..seen], ParseConfig::default()) {
             Ok((header, length)) => {
-                let client =
-                    header.proxied_address().map(|addresses| addresses.source.ip().to_canonical());
+                let addresses = header.proxied_address().cloned();
                 socket.read_exact(&mut bytes[taken..length.max(taken)]).await?;
-                return Ok(client);
+                return Ok(addresses);
             }
             Err(Error::BufferTooShort) => {
                 taken += socket.read_exact(&mut bytes[taken..seen]).await?
