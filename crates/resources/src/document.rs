@@ -228,7 +228,7 @@ fn targets_gateway(spec: &Node) -> bool {
     let targets = lists.flat_map(Node::items).map(|item| &**item).chain(spec.get("targetRef"));
     targets
         .filter_map(|target| target.get("kind")?.text())
-        .any(|kind| matches!(kind, "Gateway" | "HTTPRoute" | "GRPCRoute"))
+        .any(|kind| matches!(kind, "Gateway" | "HTTPRoute" | "GRPCRoute" | "TCPRoute" | "TLSRoute"))
 }
 
 /// Reports a document of another API group than Dapr's and ours.

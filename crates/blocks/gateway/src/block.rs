@@ -1,6 +1,8 @@
 //! The description of the block, and its part in start, reload and drain.
 
-use crate::{Gateway, api, command::Command, download, keys::Keys, metrics, tables::Store};
+use crate::{
+    Gateway, api, command::Command, download, keys::Keys, metrics, tables::Store, tcp::Relay,
+};
 use outrigger_command::CommandSet;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
@@ -24,12 +26,21 @@ const MAINTAINED_EVERY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct GatewayBlock;
 
-#[derive(Default)]
 struct Running {
     /// The gateway whose ports are served.
     gateway: Mutex<Option<Arc<Gateway>>>,
     serving: TaskTracker,
     stop: CancellationToken,
+    relay: Arc<Relay>,
+}
+
+impl Running {
+    fn new() -> Self {
+        let serving = TaskTracker::new();
+        let stop = CancellationToken::new();
+        let relay = Arc::new(Relay::new(serving.clone(), stop.clone()));
+        Self { gateway: Mutex::default(), serving, stop, relay }
+    }
 }
 
 async fn maintain(host: Weak<Host>) {
@@ -73,8 +84,8 @@ impl Lifecycle for GatewayBlock {
 
     fn reload<'a>(&self, host: &'a Arc<Host>, _: bool) -> BoxFuture<'a, ()> {
         if let Some(gateway) = Gateway::among(&host.components.load()) {
-            let Running { gateway: current, serving, stop } =
-                host.part().get_or_init(Running::default);
+            let Running { gateway: current, serving, stop, relay } =
+                host.part().get_or_init(Running::new);
             let previous = current.lock().replace(Arc::clone(gateway));
             if previous.is_none() {
                 let keys = Keys::of(host).ok().cloned();
@@ -90,7 +101,8 @@ impl Lifecycle for GatewayBlock {
             }
 
             host.metrics.note_gateway();
-            gateway.serve(host, previous.as_ref(), (serving, stop));
+            relay.follow(host, &gateway.table.tcp);
+            gateway.serve(host, previous.as_ref(), relay, (serving, stop));
             gateway.tls.keep_renewed(host, stop);
         }
         Box::pin(async {})
@@ -122,7 +134,11 @@ impl Diagnostics for GatewayBlock {
         let components = host.components.load();
         let Some(gateway) = Gateway::among(&components) else { return Vec::new() };
         let app = host.storage_name();
-        [gateway.tls.problems(&app, host.world.wall()), gateway.table.policy_problems(&app)]
-            .concat()
+        let mut problems = gateway.tls.problems(&app, host.world.wall());
+        problems.extend(gateway.table.policy_problems(&app));
+        if let Some(Running { relay, .. }) = host.part().get() {
+            problems.extend(relay.problems(host));
+        }
+        problems
     }
 }

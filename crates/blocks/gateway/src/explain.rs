@@ -10,7 +10,7 @@ use crate::{
 };
 use http::{HeaderMap, Method, Uri};
 use outrigger_calls::CanonicalPath;
-use outrigger_resources::gateway::{PathMatch, ValueMatch};
+use outrigger_resources::gateway::{PathMatch, TcpBackend, ValueMatch};
 use serde::Serialize;
 use std::{cmp::Reverse, net::SocketAddr};
 
@@ -45,6 +45,16 @@ pub struct Explained {
 #[derive(Debug, thiserror::Error)]
 #[error("no listener has that port and scheme")]
 pub struct NoListener;
+
+/// The host name for a route's `pattern` at a listener with the host name `of_listener`.
+fn shown_host(pattern: &str, of_listener: &str) -> String {
+    let pattern = if pattern.is_empty() { crate::matching::pattern(of_listener) } else { pattern };
+    if pattern.is_empty() || pattern.starts_with('.') {
+        format!("*{pattern}")
+    } else {
+        pattern.to_owned()
+    }
+}
 
 fn listed(
     address: &SocketAddr,
@@ -87,18 +97,9 @@ fn listed(
 
     let to =
         rule.spec.filters.redirect.as_ref().map(|redirect| format!("redirect {}", redirect.status));
-    let pattern = if pattern.is_empty() {
-        crate::matching::pattern(&site.listener.hostname)
-    } else {
-        pattern
-    };
     ListedRule {
         listener: format!("{address} {}", site.listener.name).trim_end().to_owned(),
-        host: if pattern.is_empty() || pattern.starts_with('.') {
-            format!("*{pattern}")
-        } else {
-            pattern.to_owned()
-        },
+        host: shown_host(pattern, &site.listener.hostname),
         conditions: words.collect::<Vec<_>>().join(" "),
         route: rule.name.to_string(),
         policy: rule
@@ -205,6 +206,33 @@ impl Table {
                         .or((!has_target).then(|| "it has no backend".to_owned()))
                         .unwrap_or_default();
                     all.push(listed(address, site, pattern, entry, verdict));
+                }
+            }
+        }
+        all.extend(self.list_tcp());
+        all
+    }
+
+    fn list_tcp(&self) -> Vec<ListedRule> {
+        let mut all = Vec::new();
+        for (address, port) in &self.tcp.ports {
+            for site in port.sites.values() {
+                for (pattern, route) in &site.routes {
+                    let backends = &route.spec.backends;
+                    let weighted = |backend: &TcpBackend| match backends.len() {
+                        1 => backend.address(),
+                        _ => format!("{} ({})", backend.address(), backend.weight),
+                    };
+                    all.push(ListedRule {
+                        listener: format!("{address} {}", site.listener.name),
+                        host: shown_host(pattern, &site.listener.hostname),
+                        conditions: if port.is_tls { "TLS" } else { "TCP" }.to_owned(),
+                        route: route.name.to_string(),
+                        policy: route.spec.policy.clone(),
+                        to: Vec::from_iter(backends.iter().map(weighted)).join(", "),
+                        origin: route.origin.to_string(),
+                        verdict: String::new(),
+                    });
                 }
             }
         }

@@ -19,6 +19,7 @@
 //! | `backend.rs`, `compose.rs`, `grpc_json.rs`, `mirror.rs` | the calls that are made for it |
 //! | `routing/`, `tls/` | which rule it gets; certificates |
 //! | `table.rs`, `matching.rs`, `services.rs` | the routes as they are compiled |
+//! | `tcp/` | `TCPRoute` and `TLSRoute`, whose connections take none of the way above |
 //! | `rule/` | one rule: its backends, filters, CORS and sessions |
 //! | `policy/` | who may use a rule, and how often |
 //! | `client.rs`, `upload.rs`, `download.rs`, `compression.rs`, `claims.rs`, `refusal.rs` | who has sent a request, its bodies, and how it is refused |
@@ -56,6 +57,7 @@ mod serve;
 mod services;
 mod table;
 mod tables;
+mod tcp;
 mod tls;
 mod upload;
 

@@ -10,7 +10,7 @@ use outrigger_calls::BadPath;
 use outrigger_resources::gateway::{Match, PathMatch, ValueMatch};
 use outrigger_server::http::Query;
 use regex::Regex;
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 
 /// Its keys come from the routes, not from clients, so a fast hash is safe.
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
@@ -121,6 +121,23 @@ pub(crate) fn patterns_among<'a, 'k>(
 /// A host name as one of [`patterns`].
 pub(crate) fn pattern(hostname: &str) -> &str {
     hostname.trim_start_matches('*')
+}
+
+/// The patterns of those `hostnames` of a route that overlap the host name of a `listener`. No names stand for all.
+pub(crate) fn patterns_at_listener<'a>(
+    hostnames: &'a [String],
+    listener: &str,
+) -> BTreeSet<&'a str> {
+    let listener = pattern(listener);
+    let covers = |wide: &str, narrow: &str| {
+        wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
+    };
+    let mut served: BTreeSet<_> = hostnames.iter().map(|hostname| pattern(hostname)).collect();
+    if hostnames.is_empty() {
+        served.insert("");
+    }
+    served.retain(|name| covers(name, listener) || covers(listener, name));
+    served
 }
 
 impl Entry {

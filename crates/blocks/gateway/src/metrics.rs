@@ -1,23 +1,31 @@
-//! What is recorded of each request: metrics, a span and a line in the log.
+//! What is recorded of each request and each relayed connection: metrics, a span and a line in the log.
 
 use http::{HeaderValue, StatusCode, request::Parts};
-use outrigger_kernel::whole_micros;
+use outrigger_kernel::{Mono, whole_micros};
 use outrigger_server::{
     Host,
     metrics::{AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component},
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 const ROUTE: LabelNames<1> = of_component(["route"]);
 const RESULT: LabelNames<3> = of_component(["route", "status", "code"]);
-const COPY: LabelNames<2> = of_component(["route", "result"]);
+const OUTCOME: LabelNames<2> = of_component(["route", "result"]);
+const SENDER: LabelNames<2> = of_component(["route", "from"]);
 
 outrigger_server::families! {
     requests: Counters<3> = "outrigger_gateway_requests", RESULT, "Requests of clients; code is that of a refusal by the gateway";
     latency: Histograms<1> = "outrigger_gateway_latency", ROUTE, latency_ms, "The time until a response begins, in milliseconds";
-    mirrored: Counters<2> = "outrigger_gateway_mirrored", COPY, "Copies of requests for mirrors: sent, failed or dropped";
+    mirrored: Counters<2> = "outrigger_gateway_mirrored", OUTCOME, "Copies of requests for mirrors: sent, failed or dropped";
     violations: Counters<1> = "outrigger_gateway_contract_violations", ROUTE, "Requests that break their OpenAPI document and are passed on";
+    connections: Counters<2> = "outrigger_gateway_connections", OUTCOME, "Connections at TCP and TLS listeners that have ended or were refused";
+    open_connections: Gauges<1> = "outrigger_gateway_open_connections", ROUTE, "The open connections of a TCP or TLS route";
+    relayed_bytes: Counters<2> = "outrigger_gateway_relayed_bytes", SENDER, "Bytes that a TCP or TLS route has passed on, from the client or the backend";
+    backends_down: Gauges<1> = "outrigger_gateway_backends_down", ROUTE, "The backends of a TCP or TLS route that accept no connections";
 }
 
 pub(crate) fn violation(host: &Host, route: &str, detail: &str) {
@@ -77,7 +85,7 @@ pub(crate) fn served(host: &Host, served: Served<'_>) {
 
     let method = head.method.as_str();
     let path = head.uri.path();
-    if host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true) {
+    if logs_each(host) {
         let trace_id = format!("{:032x}", trace.context.trace_id);
         let duration_us = whole_micros(took);
         let request_id = request_id.and_then(|id| id.to_str().ok());
@@ -120,4 +128,84 @@ pub(crate) fn served(host: &Host, served: Served<'_>) {
             links: Vec::new(),
         });
     }
+}
+
+fn logs_each(host: &Host) -> bool {
+    host.settings.log_requests || host.configuration.load().api_logging.enabled == Some(true)
+}
+
+/// How a connection at a TCP or TLS listener has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Closed,
+    Reset,
+    Idle,
+    Drained,
+    BadHello,
+    NoRoute,
+    Forbidden,
+    Full,
+    NoBackend,
+    Unavailable,
+}
+
+impl Outcome {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Closed => "closed",
+            Self::Reset => "reset",
+            Self::Idle => "idle",
+            Self::Drained => "drained",
+            Self::BadHello => "bad_hello",
+            Self::NoRoute => "no_route",
+            Self::Forbidden => "forbidden",
+            Self::Full => "full",
+            Self::NoBackend => "no_backend",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+/// A connection at a TCP or TLS listener, as far as it has got.
+pub(crate) struct Relayed {
+    pub(crate) began: Mono,
+    pub(crate) client: SocketAddr,
+    pub(crate) route: Option<Arc<str>>,
+    pub(crate) backend: Option<String>,
+}
+
+pub(crate) fn relayed(host: &Host, connection: &Relayed, outcome: Outcome) {
+    let result = outcome.label();
+    let label = connection.route.as_ref().map_or("".into(), LabelValue::from);
+    let families: &Families = host.metrics.families();
+    families.connections.of(host.metrics.labels(), [label, result.into()]).add(1);
+
+    if logs_each(host) {
+        tracing::info!(
+            target: "outrigger::api",
+            client = %connection.client,
+            route = connection.route.as_deref(),
+            backend = connection.backend.as_deref(),
+            result,
+            duration_us = whole_micros(host.world.mono().since(connection.began)),
+            "gateway connection ended"
+        );
+    }
+}
+
+/// The counters for what clients send, and for what backends send.
+pub(crate) fn relayed_bytes(host: &Host, route: &Arc<str>) -> [AtomicCounter; 2] {
+    let families: &Families = host.metrics.families();
+    ["client", "backend"]
+        .map(|from| families.relayed_bytes.of(host.metrics.labels(), [route.into(), from.into()]))
+}
+
+pub(crate) fn open_connections(host: &Host, route: &Arc<str>, count: u32) {
+    let families: &Families = host.metrics.families();
+    families.open_connections.of(host.metrics.labels(), [route.into()]).set(count.into());
+}
+
+pub(crate) fn backends_down(host: &Host, route: &Arc<str>, count: usize) {
+    let families: &Families = host.metrics.families();
+    families.backends_down.of(host.metrics.labels(), [route.into()]).set(count as u64);
 }

@@ -4,6 +4,7 @@ use crate::{
     client::Network,
     serve::{self, Ingress},
     table::Table,
+    tcp::Relay,
     tls::Tls,
 };
 use http::Request;
@@ -11,7 +12,8 @@ use outrigger_calls::Body;
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::BoxFuture;
 use outrigger_server::{
-    Client, ClientRequests, Component, Components, Host, Listener, http::Reply, serve_clients,
+    Client, ClientRequests, Component, Components, Host, Listener, RawConnection, http::Reply,
+    serve_clients,
 };
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -58,10 +60,11 @@ struct Port {
     stop: CancellationToken,
 }
 
-/// A port in use.
+/// A port in use. A reload may change its protocol, so that is looked up for each connection.
 struct Served {
     host: Arc<Host>,
     address: SocketAddr,
+    relay: Arc<Relay>,
 }
 
 fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
@@ -88,7 +91,7 @@ impl Gateway {
     ) -> Result<Self, Failure> {
         let tls = Tls::open(&table, &settings.tls_dir, previous.map(|gateway| &gateway.tls))?;
         let mut ports = BTreeMap::new();
-        for address in table.ports.keys() {
+        for address in table.ports.keys().chain(table.tcp.ports.keys()) {
             if table.has_proxy_protocol(address) && settings.trusted_proxies.is_empty() {
                 return Err(Failure::new(
                     "OUTR-0156",
@@ -118,10 +121,10 @@ impl Gateway {
         components.of().values().next()
     }
 
-    /// The first of the ports at which it listens.
+    /// The first of the ports at which it listens for HTTP or HTTPS.
     #[must_use]
     pub fn first_port(&self) -> Option<u16> {
-        self.ports.values().next().map(|port| port.number)
+        self.ports.get(self.table.ports.keys().next()?).map(|port| port.number)
     }
 
     /// Its table.
@@ -135,6 +138,7 @@ impl Gateway {
         &self,
         host: &Arc<Host>,
         previous: Option<&Arc<Self>>,
+        relay: &Arc<Relay>,
         (serving, stop): (&TaskTracker, &CancellationToken),
     ) {
         let gone = previous
@@ -149,10 +153,19 @@ impl Gateway {
             let Some(listener) = port.listener.lock().take() else {
                 continue;
             };
-            let scheme = if self.tls.config(address).is_some() { "https" } else { "http" };
+            let scheme = match self.table.tcp.ports.get(address) {
+                Some(port) if port.is_tls => "tls",
+                Some(_) => "tcp",
+                None if self.tls.config(address).is_some() => "https",
+                None => "http",
+            };
             tracing::info!(target: "outrigger::notice", "the gateway listens at {scheme}://{address}");
 
-            let requests = Arc::new(Served { host: Arc::clone(host), address: *address });
+            let requests = Arc::new(Served {
+                host: Arc::clone(host),
+                address: *address,
+                relay: Arc::clone(relay),
+            });
             let stop_port = port.stop.clone();
             let stop_gateway = stop.clone();
             let mut served =
@@ -178,6 +191,14 @@ impl ClientRequests for Served {
             gateway.table.has_proxy_protocol(&self.address)
                 && Network::any_has(&gateway.settings.trusted_proxies, peer)
         })
+    }
+
+    fn is_raw(&self) -> bool {
+        self.relay.has_port(&self.address)
+    }
+
+    fn take_over(&self, connection: RawConnection) {
+        self.relay.take_over(&self.host, self.address, connection);
     }
 
     fn answer(

@@ -2,10 +2,11 @@
 
 use crate::{
     annotation::Resolved,
-    matching::{Entry, Hosts, Paths, pattern, patterns_among},
+    matching::{Entry, Hosts, Paths, pattern, patterns_among, patterns_at_listener},
     policy::Policy,
     rule::{Composition, Named, Rule, RuleOrder},
     services::Services,
+    tcp::TcpTable,
 };
 use outrigger_calls::HttpEndpoint;
 use outrigger_command::failure::{Exit, Failure};
@@ -28,6 +29,8 @@ use std::{
 pub struct Table {
     /// For each address, its listeners by the pattern of their host names.
     pub(crate) ports: BTreeMap<SocketAddr, BTreeMap<String, Arc<Site>>>,
+    /// The ports whose connections are passed on whole. None of them is among the others.
+    pub(crate) tcp: Arc<TcpTable>,
     pub(crate) named: Named,
     services: Services,
     /// What has no effect.
@@ -161,7 +164,7 @@ impl Table {
                     let composition = Composition::new(spec).map_err(|why| refused(origin, why))?;
                     table.named.compositions.insert(name, composition);
                 }
-                Spec::Gateway(_) | Spec::Route(_) => {}
+                Spec::Gateway(_) | Spec::Route(_) | Spec::TcpRoute(_) => {}
             }
         }
 
@@ -197,6 +200,13 @@ impl Table {
         table.notices.extend(unused.iter().map(|name| {
             format!("the route {name} has no effect: no listener fits its parentRefs and hostnames")
         }));
+
+        let has_http = |address: &SocketAddr| table.ports.contains_key(address);
+        let old = previous.map(|table| &*table.tcp);
+        let mut tcp = TcpTable::compile(resources, &table.named, context, has_http, old)
+            .map_err(|(origin, why)| refused(&origin, why))?;
+        table.notices.append(&mut tcp.notices);
+        table.tcp = Arc::new(tcp);
         Ok(table)
     }
 
@@ -221,7 +231,7 @@ impl Table {
             }));
         }
 
-        if listeners.is_empty() {
+        if !resources.iter().any(|resource| matches!(resource.spec, Ok(Spec::Gateway(_)))) {
             let listener = Listener {
                 name: String::new(),
                 addresses: vec![fallback.ip()],
@@ -322,7 +332,16 @@ impl Table {
         self.named.policies.values().flat_map(|policy| policy.problems(app)).collect()
     }
 
+    /// Whether it serves a version of `document` as a `TCPRoute` or a `TLSRoute`.
+    #[must_use]
+    pub fn has_tcp_route(&self, document: &GatewayResource) -> bool {
+        self.tcp.has(document)
+    }
+
     pub(crate) fn has_proxy_protocol(&self, address: &SocketAddr) -> bool {
+        if let Some(port) = self.tcp.ports.get(address) {
+            return port.has_proxy_protocol;
+        }
         self.ports
             .get(address)
             .and_then(|sites| sites.values().next())
@@ -349,10 +368,6 @@ impl Site {
         unused: &mut BTreeSet<&'a String>,
     ) -> Self {
         let mut hosts = Hosts::default();
-        let listener_pattern = pattern(&listener.hostname);
-        let covers = |wide: &str, narrow: &str| {
-            wide == narrow || (wide.is_empty() || wide.starts_with('.')) && narrow.ends_with(wide)
-        };
         for CompiledRoute { resource, route, entries } in routes {
             if !options.route_kinds.is_empty()
                 && !options.route_kinds.iter().any(|kind| kind == resource.kind)
@@ -362,26 +377,16 @@ impl Site {
 
             let is_attached = gateway.is_none_or(|name| {
                 route.parents.is_empty()
-                    || route.parents.iter().any(|parent| {
-                        parent.gateway == name
-                            && parent
-                                .listener
-                                .as_ref()
-                                .is_none_or(|wanted| *wanted == listener.name)
-                            && parent.port.is_none_or(|port| port == listener.port)
-                    })
+                    || route
+                        .parents
+                        .iter()
+                        .any(|parent| parent.includes(name, &listener.name, listener.port))
             });
             if !is_attached {
                 continue;
             }
 
-            let mut served: BTreeSet<_> =
-                route.hostnames.iter().map(|hostname| pattern(hostname)).collect();
-            if route.hostnames.is_empty() {
-                served.insert("");
-            }
-            served.retain(|name| covers(name, listener_pattern) || covers(listener_pattern, name));
-            for name in served {
+            for name in patterns_at_listener(&route.hostnames, &listener.hostname) {
                 hosts.0.entry(name.to_owned()).or_default().all.extend(entries.iter().cloned());
                 unused.remove(&resource.head.name);
             }

@@ -58,8 +58,24 @@ pub(crate) fn compile_routes(
     });
     let (own, others): (Vec<_>, Vec<_>) =
         all.partition(|resource| resource.head.applies_to(id, Some(namespace)));
-    let mistakes: Vec<_> =
-        own.iter().filter_map(|resource| resource.spec.as_ref().err()).flatten().cloned().collect();
+    let mut mistakes = Vec::new();
+    let mut left_out = Vec::new();
+    for resource in &own {
+        let Err(issues) = &resource.spec else { continue };
+        // Release 0.4 has skipped these kinds, so their mistakes stop no gateway. Nor may a mistake take a route from its clients.
+        let is_served = previous.is_some_and(|table| table.has_tcp_route(resource));
+        if resource.is_portable_tcp_route() && !is_served {
+            left_out.extend(issues.iter().map(|issue| {
+                let GatewayResource { kind, head, .. } = resource;
+                format!(
+                    "the {kind} {} is not served: {} ({})",
+                    head.name, issue.message, issue.origin
+                )
+            }));
+        } else {
+            mistakes.extend_from_slice(issues);
+        }
+    }
     if !mistakes.is_empty() {
         return (Table::default(), mistakes);
     }
@@ -73,6 +89,7 @@ pub(crate) fn compile_routes(
             );
         }
     };
+    table.notices.extend(left_out);
     if !own.iter().any(|resource| resource.is_route()) {
         table.notices.push(NO_ROUTES.to_owned());
     }

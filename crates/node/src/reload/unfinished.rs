@@ -29,6 +29,10 @@ fn guards(resource: &Resource) -> Vec<Guard<'_>> {
         Body::Gateway(route) => route,
         _ => return Vec::new(),
     };
+    if route.tcp_policy().is_some() {
+        return vec![Guard { name, ..Guard::default() }];
+    }
+
     let mut guards = Vec::new();
     for rule in route.guarded_rules() {
         for position in 0..route.rule_options(rule).policies.len() {

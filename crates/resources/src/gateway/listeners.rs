@@ -1,8 +1,8 @@
 //! `Gateway`: addresses, listeners and their TLS.
 
 use super::{
-    Acme, ClientValidation, GatewayOptions, Listener, ListenerOptions, each, hostname, one_of,
-    options::Notes, section, wrong,
+    Acme, ClientValidation, GatewayOptions, Listener, ListenerOptions, TcpListener, each, hostname,
+    one_of, options::Notes, port, section, wrong,
 };
 use crate::{
     fields::{Fields, Report},
@@ -39,13 +39,11 @@ pub(super) fn read(
     });
     let frontend = frontend.flatten().unwrap_or_default();
     let listeners = each(report, spec, "listeners", |report, entry| {
-        if let Some(protocol @ ("TCP" | "TLS" | "UDP")) = entry.text(report, "protocol") {
-            // As in the Gateway API, that costs only this listener.
-            gateway.notices.push(format!(
-                "the listener {} is not served: its protocol is {protocol}",
-                entry.required(report, "name")
-            ));
-            while entry.take_unread(|_| true).is_some() {}
+        let protocol = entry.text(report, "protocol").unwrap_or_default().to_ascii_uppercase();
+        if matches!(protocol.as_str(), "TCP" | "TLS" | "UDP") {
+            let listener = tcp_listener(report, entry, &protocol, &mut gateway.notices)?;
+            let addresses = addresses.clone();
+            gateway.tcp_listeners.push(TcpListener { addresses, has_proxy_protocol, ..listener });
             return None;
         }
 
@@ -93,12 +91,12 @@ pub(super) fn read(
     });
 
     let listeners: Vec<_> = listeners.into_iter().flatten().collect();
-    if listeners.is_empty() {
+    if listeners.is_empty() && gateway.tcp_listeners.is_empty() {
         wrong(
             report,
             spec,
             "listeners",
-            "needs one for HTTP or HTTPS; TCP, TLS and UDP are not served",
+            "needs one for HTTP, HTTPS, TCP, or TLS with tls.mode: Passthrough",
         );
     }
     frontend.refuse_unused(report, spec, &listeners, &gateway.listeners);
@@ -106,11 +104,51 @@ pub(super) fn read(
     listeners
 }
 
-fn port(report: &mut Report, fields: &mut Fields<'_>) -> u16 {
-    if !fields.is_text("port") {
-        fields.missing(report, "port");
+/// A listener for another protocol than HTTP, without the settings of its gateway. `None` if it cannot be served: as in the
+/// Gateway API, that costs only this listener.
+fn tcp_listener(
+    report: &mut Report,
+    entry: &mut Fields<'_>,
+    protocol: &str,
+    notices: &mut Vec<String>,
+) -> Option<TcpListener> {
+    let name = entry.required(report, "name");
+    let is_tls = protocol == "TLS";
+    let is_served = if is_tls { is_passthrough(report, entry) } else { protocol == "TCP" };
+    if !is_served {
+        let mode = if is_tls { ", and its tls.mode is not Passthrough" } else { "" };
+        notices
+            .push(format!("the listener {name} is not served: its protocol is {protocol}{mode}"));
+        while entry.take_unread(|_| true).is_some() {}
+        return None;
     }
-    fields.integer(report, "port", 1..=u16::MAX).unwrap_or(0)
+
+    let written_hostname = if is_tls { entry.text(report, "hostname") } else { None };
+    let kinds = section(report, entry, "allowedRoutes", |report, allowed| {
+        route_kinds(report, allowed, notices)
+    });
+    Some(TcpListener {
+        name,
+        is_tls,
+        port: port(report, entry),
+        hostname: written_hostname
+            .map(|text| hostname(report, entry, "hostname", text))
+            .unwrap_or_default(),
+        route_kinds: kinds.unwrap_or_default(),
+        ..TcpListener::default()
+    })
+}
+
+fn is_passthrough(report: &mut Report, entry: &mut Fields<'_>) -> bool {
+    let Some(mut tls) = entry.object(report, "tls") else { return false };
+    if one_of(report, &mut tls, "mode", &["Terminate", "Passthrough"]) != Some("Passthrough") {
+        return false;
+    }
+
+    // The Gateway API ignores certificates in this mode. Any other field may ask for a protection, so it is refused.
+    tls.get("certificateRefs");
+    tls.finish(report);
+    true
 }
 
 fn has_proxy_protocol(

@@ -1,4 +1,4 @@
-//! The documents of a gateway: `Gateway`, `HTTPRoute` and `GRPCRoute` of the Kubernetes Gateway API, `RoutePolicy` and `Composition`.
+//! The documents of a gateway: `Gateway` and the routes of the Kubernetes Gateway API, `RoutePolicy` and `Composition`.
 //!
 //! Their mistakes stay with the resource, and stop only a gateway. Other apps read the same folder, and have no use for them.
 
@@ -8,15 +8,17 @@ mod listeners;
 mod options;
 mod policy;
 mod route;
+mod tcp;
 
 pub use composition::{Composition, Part};
 pub use filters::{Backend, Cors, Filters, HeaderChanges, NewPath, Redirect};
 pub use options::{
-    Acme, ClientValidation, Compression, ExternalAuth, GatewayOptions, ListenerOptions, Mirror,
-    PolicyOptions, RuleOptions,
+    Acme, ClientValidation, Compression, Connections, ExternalAuth, GatewayOptions,
+    ListenerOptions, Mirror, PolicyOptions, ProxyVersion, RuleOptions, TcpListener,
 };
 pub use policy::{File, Jwt, RateLimit, RoutePolicy};
 pub use route::{Match, Parent, PathMatch, Route, Rule, Session, ValueMatch};
+pub use tcp::{TcpBackend, TcpRoute};
 
 use crate::{
     Head, Issue, Origin, codes,
@@ -52,6 +54,8 @@ pub enum Spec {
     Gateway(Vec<Listener>),
     /// Where they go.
     Route(Route),
+    /// Where whole connections go.
+    TcpRoute(TcpRoute),
     /// Who may send them.
     Policy(Box<RoutePolicy>),
     /// A backend that joins several calls.
@@ -96,7 +100,7 @@ impl GatewayResource {
 }
 
 /// The kinds of the Gateway API that are served.
-const STANDARD_KINDS: [&str; 3] = ["Gateway", "HTTPRoute", "GRPCRoute"];
+const STANDARD_KINDS: [&str; 5] = ["Gateway", "HTTPRoute", "GRPCRoute", "TCPRoute", "TLSRoute"];
 
 /// Whether `root` is a route with one of our policies, whatever its `apiVersion` and `kind` say.
 pub(crate) fn is_guarded_route(root: &Node) -> bool {
@@ -168,6 +172,9 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
         "Gateway" => Spec::Gateway(listeners::read(report, spec, notes)),
         "RoutePolicy" => Spec::Policy(Box::new(RoutePolicy::read(report, spec, notes))),
         "Composition" => Spec::Composition(Composition::read(report, spec)),
+        "TCPRoute" | "TLSRoute" => {
+            Spec::TcpRoute(TcpRoute::read(report, spec, kind == "TLSRoute", notes.0))
+        }
         _ => Spec::Route(Route::read(report, spec, kind == "GRPCRoute", notes)),
     });
     fields.get("status");
@@ -234,6 +241,13 @@ fn one_of(
         name,
         &allowed.iter().map(|choice| (*choice, *choice)).collect::<Vec<_>>(),
     )
+}
+
+fn port(report: &mut Report, fields: &mut Fields<'_>) -> u16 {
+    if !fields.is_text("port") {
+        fields.missing(report, "port");
+    }
+    fields.integer(report, "port", 1..=u16::MAX).unwrap_or(0)
 }
 
 fn hostname(report: &mut Report, fields: &Fields<'_>, name: &str, text: &str) -> String {

@@ -4,7 +4,7 @@
 
 use super::{GatewayResource, Spec};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 const NOTE: &str = "outrigger.dev/note/";
 
@@ -14,8 +14,30 @@ const NOTE: &str = "outrigger.dev/note/";
 pub struct GatewayOptions {
     /// Those of its listeners, in their order.
     pub listeners: Vec<ListenerOptions>,
+    /// Its listeners for TCP and TLS, which are not among the others.
+    pub tcp_listeners: Vec<TcpListener>,
     /// What it says and has no effect here.
     pub notices: Vec<String>,
+}
+
+/// A port whose connections are passed on whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TcpListener {
+    /// Its name.
+    pub name: String,
+    /// Whether connections begin with a TLS handshake, whose host name chooses the route.
+    pub is_tls: bool,
+    /// The addresses of its gateway.
+    pub addresses: Vec<IpAddr>,
+    /// Its port.
+    pub port: u16,
+    /// A name, `*.` and a domain, or empty for all.
+    pub hostname: String,
+    /// The kinds of routes that it takes; that of its protocol if there are none.
+    pub route_kinds: Vec<String>,
+    /// Whether connections of trusted proxies begin with the PROXY protocol.
+    pub has_proxy_protocol: bool,
 }
 
 /// Of a listener.
@@ -100,6 +122,54 @@ pub struct PolicyOptions {
     pub compression: Option<Compression>,
     /// The header that gets an id for each request.
     pub request_id: Option<String>,
+    /// How the connections of a `TCPRoute` or a `TLSRoute` are treated.
+    pub connections: Option<Connections>,
+}
+
+/// The limits and health checks of a `TCPRoute` or a `TLSRoute`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Connections {
+    /// The most that one process has open for a route.
+    pub open_max: Option<u32>,
+    /// After how long without a byte in either direction one is closed.
+    pub idle_timeout: Option<Duration>,
+    /// The wait for each backend.
+    pub connect_timeout: Duration,
+    /// How long one stays open after its route or backend was removed.
+    pub drain_timeout: Duration,
+    /// The header that backends get first.
+    pub proxy_protocol: Option<ProxyVersion>,
+    /// Whether all backends are probed, and not only those that have failed.
+    pub probes_all: bool,
+    /// The pause between two probes of a backend.
+    pub probe_interval: Duration,
+    /// After how many failures in a row a backend is down.
+    pub failure_threshold: u32,
+}
+
+impl Default for Connections {
+    fn default() -> Self {
+        Self {
+            open_max: None,
+            idle_timeout: None,
+            connect_timeout: Duration::from_secs(5),
+            drain_timeout: Duration::from_secs(30),
+            proxy_protocol: None,
+            probes_all: false,
+            probe_interval: Duration::from_secs(5),
+            failure_threshold: 2,
+        }
+    }
+}
+
+/// A version of the PROXY protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProxyVersion {
+    /// A line of text.
+    V1,
+    /// A binary header.
+    V2,
 }
 
 /// External authorisation.
@@ -162,6 +232,23 @@ impl GatewayResource {
     #[must_use]
     pub fn policy_options(&self) -> PolicyOptions {
         self.note(0).unwrap_or_default()
+    }
+
+    /// Whether it is a `RoutePolicy` with a field that needs HTTP.
+    #[must_use]
+    pub fn needs_http(&self) -> bool {
+        let Ok(Spec::Policy(policy)) = &self.spec else { return false };
+        let other_options = PolicyOptions {
+            allowed_addresses: Vec::new(),
+            denied_addresses: Vec::new(),
+            connections: None,
+            ..self.policy_options()
+        };
+        policy.restricts()
+            || policy.rate_limit.is_some()
+            || policy.openapi.is_some()
+            || policy.proto.is_some()
+            || other_options != PolicyOptions::default()
     }
 
     /// Whether it is a `RoutePolicy` that keeps anybody out.

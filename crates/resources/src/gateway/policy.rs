@@ -1,6 +1,9 @@
 //! `RoutePolicy`: who may use a route, how often, and with which requests.
 
-use super::{Compression, ExternalAuth, PolicyOptions, one_of, options::Notes, section, wrong};
+use super::{
+    Compression, Connections, ExternalAuth, PolicyOptions, ProxyVersion, one_of, options::Notes,
+    section, wrong,
+};
 use crate::fields::{Fields, Report};
 use std::{
     path::PathBuf,
@@ -9,6 +12,9 @@ use std::{
 
 /// The default size from which a response is compressed.
 const COMPRESSED_FROM: u64 = 1_024;
+
+/// The shortest timeout, and the shortest pause between probes.
+const WAIT_MIN: Duration = Duration::from_millis(100);
 
 /// The checks of a route, in the order in which they apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,12 +179,57 @@ impl PolicyOptions {
                 .unwrap_or("x-request-id")
                 .to_owned()
         });
+        options.connections = section(report, spec, "connections", Connections::read);
         for name in ["compression", "requestId"] {
-            if spec.has(name) && spec.get(name).is_none() {
-                wrong(report, spec, name, "has no value: write {} for the defaults");
-            }
+            refuse_null(report, spec, name);
         }
         options
+    }
+}
+
+impl Connections {
+    fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        let default = Self::default();
+        let check = section(report, fields, "healthCheck", |report, check| {
+            (wait(report, check, "interval"), check.integer(report, "threshold", 1..=100))
+        });
+        refuse_null(report, fields, "healthCheck");
+        let (interval, threshold) = check.unwrap_or_default();
+
+        let versions = [("v1", ProxyVersion::V1), ("v2", ProxyVersion::V2)];
+        Self {
+            open_max: fields.integer(report, "maxOpen", 1..=u32::MAX),
+            idle_timeout: wait(report, fields, "idleTimeout"),
+            connect_timeout: wait(report, fields, "connectTimeout")
+                .unwrap_or(default.connect_timeout),
+            drain_timeout: fields
+                .duration(report, "drainTimeout", None)
+                .unwrap_or(default.drain_timeout),
+            proxy_protocol: fields.choice(report, "proxyProtocol", &versions),
+            probes_all: check.is_some(),
+            probe_interval: interval.unwrap_or(default.probe_interval),
+            failure_threshold: threshold.unwrap_or(default.failure_threshold),
+        }
+    }
+}
+
+fn wait(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) -> Option<Duration> {
+    let wait = fields.duration(report, name, None)?;
+    if wait < WAIT_MIN {
+        wrong(
+            report,
+            fields,
+            name,
+            &format!("is at least {WAIT_MIN:?}: remove it for the default"),
+        );
+    }
+    Some(wait)
+}
+
+/// A section without a value would be taken for none.
+fn refuse_null(report: &mut Report, fields: &mut Fields<'_>, name: &'static str) {
+    if fields.has(name) && fields.get(name).is_none() {
+        wrong(report, fields, name, "has no value: write {} for the defaults");
     }
 }
 

@@ -115,17 +115,7 @@ impl Route {
         is_grpc: bool,
         notes: &mut Notes<'_>,
     ) -> Self {
-        let parents = each(report, spec, "parentRefs", |report, parent| {
-            parent.get("namespace");
-            one_of(report, parent, "group", &[GROUP]);
-            one_of(report, parent, "kind", &["Gateway"]);
-            Parent {
-                gateway: parent.required(report, "name"),
-                listener: parent.string(report, "sectionName"),
-                port: parent.integer(report, "port", 1..=u16::MAX),
-            }
-        });
-
+        let parents = each(report, spec, "parentRefs", Parent::read);
         let hostnames = spec.texts(report, "hostnames").unwrap_or_default();
         let hostnames =
             hostnames.iter().map(|text| hostname(report, spec, "hostnames", text)).collect();
@@ -140,6 +130,27 @@ impl Route {
             spec.missing(report, "rules");
         }
         Self { is_grpc, parents, hostnames, rules }
+    }
+}
+
+impl Parent {
+    pub(super) fn read(report: &mut Report, fields: &mut Fields<'_>) -> Self {
+        fields.get("namespace");
+        one_of(report, fields, "group", &[GROUP]);
+        one_of(report, fields, "kind", &["Gateway"]);
+        Self {
+            gateway: fields.required(report, "name"),
+            listener: fields.string(report, "sectionName"),
+            port: fields.integer(report, "port", 1..=u16::MAX),
+        }
+    }
+
+    /// Whether it includes the listener with this name and port of `gateway`.
+    #[must_use]
+    pub fn includes(&self, gateway: &str, listener: &str, port: u16) -> bool {
+        self.gateway == gateway
+            && self.listener.as_ref().is_none_or(|wanted| wanted == listener)
+            && self.port.is_none_or(|wanted| wanted == port)
     }
 }
 

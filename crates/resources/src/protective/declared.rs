@@ -30,6 +30,8 @@ pub(crate) const FIELDS: &[Group] = &[
             "Gateway",
             "HTTPRoute",
             "GRPCRoute",
+            "TCPRoute",
+            "TLSRoute",
             "RoutePolicy",
             "Composition",
         ],
@@ -45,6 +47,8 @@ pub(crate) const FIELDS: &[Group] = &[
     Group { owners: &["HTTPRoute", "GRPCRoute"], settings: ROUTE },
     Group { owners: &["Gateway"], settings: CLIENT_CERTIFICATES },
     Group { owners: &["HTTPRoute"], settings: HTTP_MATCH },
+    Group { owners: &["TCPRoute"], settings: &[PARENTS] },
+    Group { owners: &["TLSRoute"], settings: &[PARENTS, HOSTNAMES] },
     Group { owners: &["RoutePolicy"], settings: ROUTE_POLICY },
     Group { owners: &[RUN_FILE], settings: RUN },
 ];
@@ -184,9 +188,12 @@ const CLIENT_CERTIFICATES: &[Setting] = &[
     section("spec.listeners[].tls.frontendValidation"),
 ];
 
+const PARENTS: Setting = sections("spec.parentRefs");
+const HOSTNAMES: Setting = list("spec.hostnames", Item::Text, "[shop.example.com, example.com]");
+
 const ROUTE: &[Setting] = &[
-    sections("spec.parentRefs"),
-    list("spec.hostnames", Item::Text, "[shop.example.com, example.com]"),
+    PARENTS,
+    HOSTNAMES,
     sections("spec.rules[].matches"),
     sections("spec.rules[].filters"),
     section("spec.rules[].filters[].extensionRef"),
@@ -213,6 +220,9 @@ const ROUTE_POLICY: &[Setting] = &[
     section("spec.rateLimit"),
     text("spec.rateLimit.shared", "true"),
     section("spec.openapi"),
+    section("spec.connections"),
+    text("spec.connections.maxOpen", "100").mistaken_for(&["maxConnections"]),
+    text("spec.connections.idleTimeout", "1h"),
 ];
 
 const TOPIC_SCOPES: &[Setting] = &[

@@ -4,7 +4,7 @@ use super::{System, topic_scopes};
 use crate::{
     AccessControl, Action, ApiProtocol, ApiRule, Body, Component, Configuration, Head, SecretScope,
     ValueSource, WorkflowAccessPolicy,
-    gateway::{GatewayResource, PathMatch, RoutePolicy, Spec},
+    gateway::{GatewayResource, PathMatch, RoutePolicy, Spec, TcpBackend},
     type_catalog::Block,
 };
 use serde::Serialize;
@@ -277,34 +277,40 @@ fn workflows(policy: &WorkflowAccessPolicy) -> Vec<Rule> {
     rules.into_iter().map(|rule| ("workflows", rule)).collect()
 }
 
-fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
-    let Ok(Spec::Route(route)) = &document.spec else { return Vec::new() };
-    let hosts = if route.hostnames.is_empty() {
-        String::new()
-    } else {
-        format!(" on {}", listed(&route.hostnames))
+/// What a client needs to pass the policies with these `names`, which the route `document` has.
+fn guard_of(document: &GatewayResource, names: &[String], policies: &Policies<'_>) -> String {
+    let guard_of_policy = |name: &String| {
+        let named = policies.get(name.as_str())?.iter();
+        let reached = named.filter(|(resource, _)| resource.head.shares_apps_with(&document.head));
+        reached
+            .map(|(resource, policy)| {
+                requirements(resource, policy).unwrap_or_else(|| "open".to_owned())
+            })
+            .reduce(|one, other| format!("{one}; at another gateway: {other}"))
     };
+    let guards: Vec<_> =
+        names.iter().filter_map(guard_of_policy).filter(|guard| guard != "open").collect();
+    if guards.is_empty() { "open".to_owned() } else { guards.join(", and ") }
+}
+
+fn on_hosts(hostnames: &[String]) -> String {
+    if hostnames.is_empty() { String::new() } else { format!(" on {}", listed(hostnames)) }
+}
+
+fn routes(document: &GatewayResource, policies: &Policies<'_>) -> Vec<Rule> {
+    if let Ok(Spec::TcpRoute(route)) = &document.spec {
+        let hosts = on_hosts(&route.hostnames);
+        let addresses = Vec::from_iter(route.backends.iter().map(TcpBackend::address));
+        let to = listed(&addresses);
+        let guard = guard_of(document, route.policy.as_slice(), policies);
+        return vec![("routes", format!("connections{hosts} to {to}: {guard}"))];
+    }
+
+    let Ok(Spec::Route(route)) = &document.spec else { return Vec::new() };
+    let hosts = on_hosts(&route.hostnames);
     let mut rules = Vec::new();
     for rule in &route.rules {
-        let guard_of = |name: &String| {
-            let named = policies.get(name.as_str())?.iter();
-            let reached =
-                named.filter(|(resource, _)| resource.head.shares_apps_with(&document.head));
-            reached
-                .map(|(resource, policy)| {
-                    requirements(resource, policy).unwrap_or_else(|| "open".to_owned())
-                })
-                .reduce(|one, other| format!("{one}; at another gateway: {other}"))
-        };
-        let guards: Vec<_> = document
-            .rule_options(rule)
-            .policies
-            .iter()
-            .filter_map(guard_of)
-            .filter(|guard| guard != "open")
-            .collect();
-
-        let guard = if guards.is_empty() { "open".to_owned() } else { guards.join(", and ") };
+        let guard = guard_of(document, &document.rule_options(rule).policies, policies);
         let to = match rule.filters.redirect {
             Some(_) => "a redirect".to_owned(),
             None => listed(rule.backends.iter().map(|backend| &backend.name)),

@@ -123,7 +123,9 @@ fn in_subfolders(group: &AppGroup<'_>) -> Vec<Issue> {
 
     let protects = |resource: &&Resource| match &resource.body {
         Body::WorkflowAccessPolicy(_) => true,
-        Body::Gateway(document) => document.guarded_rules().next().is_some(),
+        Body::Gateway(document) => {
+            document.guarded_rules().next().is_some() || document.tcp_policy().is_some()
+        }
         Body::Component(component) => {
             let mut settings = component
                 .metadata
@@ -195,6 +197,7 @@ impl<'a> Usage<'a> {
                         route.rules.iter().flat_map(|rule| document.rule_options(rule).policies),
                     );
                 }
+                Ok(Spec::TcpRoute(route)) => used.route_policies.extend(route.policy.clone()),
                 Ok(_) => {}
                 Err(_) => used.has_invalid_route |= document.is_route(),
             }

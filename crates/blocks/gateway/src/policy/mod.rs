@@ -33,7 +33,7 @@ use outrigger_server::{
 };
 use outrigger_transcoding::Transcoder;
 use rate_limit::Limiter;
-use std::{ops::ControlFlow, path::PathBuf, sync::Arc};
+use std::{net::IpAddr, ops::ControlFlow, path::PathBuf, sync::Arc};
 
 /// A `RoutePolicy`, compiled. All rules that name it share it, and with it the counts of its rate limit.
 #[derive(Debug)]
@@ -43,6 +43,8 @@ pub(crate) struct Policy {
     pub(crate) options: PolicyOptions,
     /// Whether it keeps anybody out.
     pub(crate) is_restricted: bool,
+    /// Whether it has a field that a route for TCP or TLS cannot enforce.
+    pub(crate) needs_http: bool,
     /// The header for the id of a request.
     pub(crate) request_id: Option<HeaderName>,
     /// Empty allows all. An address that is also denied is refused.
@@ -176,6 +178,7 @@ impl Policy {
         Ok(Arc::new(Self {
             name: name.clone(),
             is_restricted: document.restricts(),
+            needs_http: document.needs_http(),
             request_id: options.request_id.as_deref().map(header_name).transpose()?,
             allowed_addresses: networks(&options.allowed_addresses)?,
             denied_addresses: networks(&options.denied_addresses)?,
@@ -244,6 +247,14 @@ impl Policy {
         self.jwt.is_some() || self.key_header.is_some() || self.external_auth.is_some()
     }
 
+    pub(crate) fn admits_address(&self, address: IpAddr) -> bool {
+        let is_allowed =
+            self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
+        // A client that a proxy could not name may be any of the denied ones.
+        let may_be_denied = address.is_unspecified() && !self.denied_addresses.is_empty();
+        is_allowed && !may_be_denied && !Network::any_has(&self.denied_addresses, address)
+    }
+
     /// Checks the client, and removes its key. Breaks with the response of a service that keeps it out.
     pub(crate) async fn admit(
         &self,
@@ -253,12 +264,7 @@ impl Policy {
     ) -> Result<ControlFlow<Reply>, Refusal> {
         let forbidden = || Refusal::new(&codes::FORBIDDEN, "the request is not allowed");
 
-        let address = visitor.sender.address;
-        let is_allowed =
-            self.allowed_addresses.is_empty() || Network::any_has(&self.allowed_addresses, address);
-        // A client that a proxy could not name may be any of the denied ones.
-        let may_be_denied = address.is_unspecified() && !self.denied_addresses.is_empty();
-        if !is_allowed || may_be_denied || Network::any_has(&self.denied_addresses, address) {
+        if !self.admits_address(visitor.sender.address) {
             return Err(forbidden());
         }
 
@@ -276,7 +282,8 @@ impl Policy {
             if let Some(identity) = visitor.identity() {
                 head.extensions.insert(Claims(identity.claims.clone()));
             }
-            allow.pass(&address.to_string(), head).await.map_err(|_| forbidden())?;
+            let address = visitor.sender.address.to_string();
+            allow.pass(&address, head).await.map_err(|_| forbidden())?;
         }
 
         // Last, since the limit may be by the identity that was found above.

@@ -74,6 +74,10 @@ pub(crate) enum RuleError {
         "the rateLimit of {policy} can be by subject only with jwt, apiKey or externalAuth, in that policy or an earlier one"
     )]
     SubjectWithoutLogin { policy: String },
+    #[error(
+        "the RoutePolicy {policy} has connections, which only a TCPRoute or a TLSRoute can enforce"
+    )]
+    Connections { policy: String },
     #[error("only one policy of a rule can have grpcJson")]
     SecondTranscoder,
     #[error("{policy} cannot have jwt or apiKey, since an earlier policy of the rule has a login")]
@@ -99,12 +103,16 @@ fn look_up<T>(
 }
 
 impl Named {
+    pub(crate) fn policy(&self, name: &str) -> Result<Arc<Policy>, RuleError> {
+        look_up(&self.policies, "RoutePolicy", name)
+    }
+
     /// The policies with these `names`, if they can follow each other in this order.
     fn policies_of_rule(&self, names: &[String]) -> Result<Vec<Arc<Policy>>, RuleError> {
-        let policies = names
-            .iter()
-            .map(|name| look_up(&self.policies, "RoutePolicy", name))
-            .collect::<Result<Vec<_>, _>>()?;
+        let policies = names.iter().map(|name| self.policy(name)).collect::<Result<Vec<_>, _>>()?;
+        if let Some(policy) = policies.iter().find(|policy| policy.options.connections.is_some()) {
+            return Err(RuleError::Connections { policy: policy.name.clone() });
+        }
 
         // A certificate names the client before any policy runs.
         let mut is_client_known = self.has_client_certificates;

@@ -69,7 +69,7 @@ fn harmless_keys_and_documents_of_other_systems_are_not_refused() {
         "{apiVersion: dapr.io/v1alpha1, kind: Resiliency, spec: {targets: {apps: {a: {inbound: {timeout: b}}}}}}",
         "{apiVersion: kustomize.config.k8s.io/v1alpha1, kind: Component, resources: [a.yaml]}",
         "{apiVersion: security.istio.io/v1, kind: PeerAuthentication, spec: {mtls: {mode: STRICT}}}",
-        "{apiVersion: gateway.networking.k8s.io/v1alpha2, kind: TCPRoute, spec: {parentRefs: [{name: a}]}}",
+        "{apiVersion: gateway.networking.k8s.io/v1alpha2, kind: UDPRoute, spec: {parentRefs: [{name: a}]}}",
         "{openapi: 3.1.0, components: {securitySchemes: {a: {flows: {implicit: {scopes: {read: all}}}}}}}",
     ] {
         let severities = severities(text);

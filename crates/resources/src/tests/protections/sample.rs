@@ -45,6 +45,9 @@ fn skeleton(kind: &str) -> Value {
         "HTTPRoute" | "GRPCRoute" => {
             "{parentRefs: [{name: a}], rules: [{matches: [{headers: [{name: a, value: b}]}], filters: [{type: ExtensionRef}], backendRefs: [{name: b}]}]}"
         }
+        "TCPRoute" | "TLSRoute" => {
+            "{parentRefs: [{name: a}], rules: [{backendRefs: [{name: b, port: 1}]}]}"
+        }
         "RoutePolicy" => {
             "{jwt: {issuer: a, audience: b}, rateLimit: {calls: 1, period: 1s}, openapi: {file: c}, externalAuth: {url: d}}"
         }
@@ -53,7 +56,9 @@ fn skeleton(kind: &str) -> Value {
     };
 
     let api_version = match kind {
-        "Gateway" | "HTTPRoute" | "GRPCRoute" => "gateway.networking.k8s.io/v1",
+        "Gateway" | "HTTPRoute" | "GRPCRoute" | "TCPRoute" | "TLSRoute" => {
+            "gateway.networking.k8s.io/v1"
+        }
         "Saga" | "Workflow" | "RoutePolicy" | "Composition" => "outrigger.dev/v1",
         _ => "dapr.io/v1alpha1",
     };
