@@ -21,6 +21,14 @@ use std::{
 pub(super) const CLASS: Kind = Kind::new(GROUP, "v1", "GatewayClass", "gatewayclasses");
 pub(super) const HTTP_ROUTE: Kind = Kind::new(GROUP, "v1", "HTTPRoute", "httproutes");
 pub(super) const GRPC_ROUTE: Kind = Kind::new(GROUP, "v1", "GRPCRoute", "grpcroutes");
+pub(super) const TCP_ROUTE: Kind = Kind::new(GROUP, "v1", "TCPRoute", "tcproutes");
+pub(super) const TLS_ROUTE: Kind = Kind::new(GROUP, "v1", "TLSRoute", "tlsroutes");
+/// Before version 1.6 of the Gateway API, and for `TLSRoute` before 1.5, only its experimental channel has these kinds.
+pub(super) const OLD_TCP_ROUTE: Kind = Kind { version: "v1alpha2", ..TCP_ROUTE };
+pub(super) const OLD_TLS_ROUTE: Kind = Kind { version: "v1alpha2", ..TLS_ROUTE };
+/// A [`Cluster`] has each route in only one version.
+pub(super) const ROUTES: [Kind; 6] =
+    [HTTP_ROUTE, GRPC_ROUTE, TCP_ROUTE, TLS_ROUTE, OLD_TCP_ROUTE, OLD_TLS_ROUTE];
 pub(super) const GRANT: Kind = Kind::new(GROUP, "v1beta1", "ReferenceGrant", "referencegrants");
 pub(super) const BACKEND_TLS: Kind =
     Kind::new(GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies");
@@ -95,6 +103,10 @@ impl Cluster {
     pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Value)> {
         let from = self.objects.range(Key::new(kind, "", "")..);
         from.take_while(move |(key, _)| key.kind == kind).map(|(key, object)| (key, &**object))
+    }
+
+    pub(super) fn routes(&self) -> impl Iterator<Item = (&Key, &Value)> {
+        ROUTES.into_iter().flat_map(|kind| self.all(kind))
     }
 
     pub(super) fn in_namespace(&self, kind: Kind, namespace: &str) -> Vec<&Value> {

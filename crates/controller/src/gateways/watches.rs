@@ -1,8 +1,8 @@
 //! [`Watches`]: keeps the objects current that plans are made from.
 
 use super::cluster::{
-    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, COPY_LABEL, Cluster, ENDPOINT, GRANT, GRPC_ROUTE,
-    HTTP_ROUTE, Key, POLICY, WORKLOADS,
+    BACKEND_TLS, BUDGET, CLASS, COMPOSITION, COPY_LABEL, Cluster, ENDPOINT, GRANT, Key,
+    OLD_TCP_ROUTE, OLD_TLS_ROUTE, POLICY, ROUTES, TCP_ROUTE, TLS_ROUTE, WORKLOADS,
 };
 use crate::{
     api::{Kind, NAMESPACE, SECRET, SERVICE},
@@ -32,7 +32,8 @@ impl Watches {
         {
             any_changed(kinds.values_mut()).await;
         }
-        kinds.extend([GATEWAY, HTTP_ROUTE, GRPC_ROUTE, GRANT, BACKEND_TLS].map(whole));
+        kinds.extend([GATEWAY, GRANT, BACKEND_TLS].map(whole));
+        kinds.extend(ROUTES.map(whole));
         kinds.extend([NAMESPACE, SERVICE, BUDGET, ENDPOINT].map(trimmed));
         kinds.extend(WORKLOADS.into_iter().zip(context.workloads.clone()));
 
@@ -52,6 +53,14 @@ impl Watches {
         for (_, watched) in &watches {
             watched.synced().await;
         }
+
+        // A cluster that serves both versions of a kind shows each object in both.
+        for (old, new) in [(OLD_TCP_ROUTE, TCP_ROUTE), (OLD_TLS_ROUTE, TLS_ROUTE)] {
+            if self.kinds[&new].is_installed() {
+                watches.retain(|(kind, _)| *kind != old);
+            }
+        }
+
         let mut objects = BTreeMap::new();
         for (kind, watched) in watches {
             objects

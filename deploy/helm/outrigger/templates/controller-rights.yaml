@@ -56,11 +56,11 @@ rules:
   # Gateways, and their pods.
   - {apiGroups: [gateway.networking.k8s.io], resources: [gatewayclasses], verbs: [get, list, watch, create]}
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gateways, grpcroutes, httproutes]
+    resources: [gateways, grpcroutes, httproutes, tcproutes, tlsroutes]
     verbs: [get, list, watch, patch]
   - {apiGroups: [gateway.networking.k8s.io], resources: [backendtlspolicies, referencegrants], verbs: [list, watch]}
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, grpcroutes/status, httproutes/status]
+    resources: [gatewayclasses/status, gateways/status, grpcroutes/status, httproutes/status, tcproutes/status, tlsroutes/status]
     verbs: [patch]
   - {apiGroups: [apps], resources: [deployments], verbs: [create, patch, delete]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, list, watch, create, patch, delete]}

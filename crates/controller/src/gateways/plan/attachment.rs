@@ -67,7 +67,7 @@ impl Planner<'_> {
             Reason::NotAllowedByListeners,
             "the allowedRoutes of the listeners exclude this namespace or kind",
             &|listener| {
-                listener.kinds.contains(&route.kind)
+                listener.kinds.iter().any(|kind| kind.name == route.kind.name)
                     && self.admits(gateway, listener, &route.namespace)
             },
         )?;

@@ -102,12 +102,39 @@ impl Planner<'_> {
         is_app.then_some(key.name.as_str())
     }
 
+    /// A plain Service as a backend for HTTP.
     pub(super) fn service(
         &self,
         key: &Key,
         number: &Value,
         is_grpc: bool,
     ) -> Result<Service, Refusal> {
+        let port = self.service_port(key, number)?;
+        self.refuse_backend_tls(key, &port)?;
+
+        let is_http2 = match text(&port.port["appProtocol"]).to_ascii_lowercase().as_str() {
+            "kubernetes.io/h2c" | "grpc" => true,
+            "" | "http" | "kubernetes.io/ws" => is_grpc,
+            other => {
+                return Err(Reason::UnsupportedProtocol
+                    .because(format!("the appProtocol {other} of {key} is not supported")));
+            }
+        };
+
+        let (host, number) = port.address(key)?;
+        let url = if host.contains(':') {
+            format!("http://[{host}]:{number}")
+        } else {
+            format!("http://{host}:{number}")
+        };
+        Ok(Service { url, is_http2 })
+    }
+
+    pub(super) fn service_port(
+        &self,
+        key: &Key,
+        number: &Value,
+    ) -> Result<ServicePort<'_>, Refusal> {
         let service = self.cluster.get(key).ok_or_else(|| not_found(key))?;
         if service["spec"]["type"] == "ExternalName" {
             // It could name any other namespace's Service, or the gateway's own ports.
@@ -126,10 +153,20 @@ impl Planner<'_> {
         let port = port_of(service, number).ok_or_else(|| {
             Reason::BackendNotFound.because(format!("{key} has no TCP port {number}"))
         })?;
+        Ok(ServicePort { service, port })
+    }
+
+    /// Its owner expects encryption that the gateway would not add.
+    pub(super) fn refuse_backend_tls(
+        &self,
+        key: &Key,
+        port: &ServicePort<'_>,
+    ) -> Result<(), Refusal> {
         let is_target = |reference: &Value| {
             names_kind(reference, SERVICE)
                 && reference["name"] == key.name
-                && (reference["sectionName"].is_null() || reference["sectionName"] == port["name"])
+                && (reference["sectionName"].is_null()
+                    || reference["sectionName"] == port.port["name"])
         };
         let policies = self.cluster.in_namespace(BACKEND_TLS, &key.namespace);
         if policies.iter().any(|policy| items(&policy["spec"]["targetRefs"]).iter().any(is_target))
@@ -137,30 +174,30 @@ impl Planner<'_> {
             return Err(Reason::UnsupportedProtocol
                 .because(format!("{key} has a BackendTLSPolicy, which is not supported")));
         }
+        Ok(())
+    }
+}
 
-        let is_http2 = match text(&port["appProtocol"]).to_ascii_lowercase().as_str() {
-            "kubernetes.io/h2c" | "grpc" => true,
-            "" | "http" | "kubernetes.io/ws" => is_grpc,
-            other => {
-                return Err(Reason::UnsupportedProtocol
-                    .because(format!("the appProtocol {other} of {key} is not supported")));
-            }
-        };
+/// A port of a plain Service.
+pub(super) struct ServicePort<'a> {
+    service: &'a Value,
+    port: &'a Value,
+}
 
-        // By its own address, the Service follows its pods even while the controller is down.
-        let address = text(&service["spec"]["clusterIP"]);
-        let url = if is_headless(service) {
-            let target = target_of(port).as_u64().ok_or_else(|| {
-                Reason::UnsupportedValue
-                    .because(format!("{key} is headless, so its targetPort must be a number"))
-            })?;
-            format!("http://{}.{}.svc:{target}", key.name, key.namespace)
-        } else if address.contains(':') {
-            format!("http://[{address}]:{number}")
-        } else {
-            format!("http://{address}:{number}")
-        };
-        Ok(Service { url, is_http2 })
+impl ServicePort<'_> {
+    /// The host and the port to connect to. `key` is that of the Service.
+    pub(super) fn address(&self, key: &Key) -> Result<(String, u64), Refusal> {
+        if !is_headless(self.service) {
+            // By its own address, the Service follows its pods even while the controller is down.
+            let host = text(&self.service["spec"]["clusterIP"]).to_owned();
+            return Ok((host, self.port["port"].as_u64().unwrap_or_default()));
+        }
+
+        let target = target_of(self.port).as_u64().ok_or_else(|| {
+            Reason::UnsupportedValue
+                .because(format!("{key} is headless, so its targetPort must be a number"))
+        })?;
+        Ok((format!("{}.{}.svc", key.name, key.namespace), target))
     }
 }
 

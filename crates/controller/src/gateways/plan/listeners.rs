@@ -10,7 +10,9 @@ use crate::{
     api::{Kind, SECRET, SERVICE, items},
     gateway_marks::{GATEWAY, GROUP},
     gateways::{
-        cluster::{CONFIG_MAP, GRPC_ROUTE, HTTP_ROUTE, Key, members, pick, text},
+        cluster::{
+            CONFIG_MAP, GRPC_ROUTE, HTTP_ROUTE, Key, TCP_ROUTE, TLS_ROUTE, members, pick, text,
+        },
         documents::{self, Files, TLS_FOLDER, add_folder},
     },
     status::Condition,
@@ -56,6 +58,36 @@ fn is_http(listener: &Value) -> bool {
     matches!(text(&listener["protocol"]), "HTTP" | "HTTPS")
 }
 
+fn is_tcp(listener: &Value) -> bool {
+    matches!(text(&listener["protocol"]), "TCP" | "TLS")
+}
+
+fn is_passthrough(listener: &Value) -> bool {
+    listener["tls"]["mode"] == "Passthrough"
+}
+
+/// For a listener for TCP or TLS. It yields to one for HTTP or HTTPS, which release 0.4 has served beside it.
+fn check_tcp(listener: &Value, listeners: &[Value]) -> Result<(), Refusal> {
+    let port = &listener["port"];
+    let is_rival = |other: &Value| {
+        let differs = other["protocol"] != listener["protocol"]
+            || is_passthrough(other) != is_passthrough(listener);
+        (is_http(other) || is_tcp(other)) && other["port"] == *port && differs
+    };
+    let tls = &listener["tls"];
+    if listeners.iter().any(is_rival) {
+        Err(Reason::ProtocolConflict
+            .because(format!("port {port} has a listener for another protocol or TLS mode")))
+    } else if listener["protocol"] == "TLS" && !is_passthrough(listener) {
+        Err(Reason::UnsupportedValue.because("the protocol TLS needs tls.mode: Passthrough"))
+    } else if members(&tls["options"]).next().is_some() || !tls["frontendValidation"].is_null() {
+        Err(Reason::UnsupportedValue
+            .because("with Passthrough, TLS options and client certificates are up to the backend"))
+    } else {
+        Ok(())
+    }
+}
+
 fn check(listener: &Value, listeners: &[Value]) -> Result<(), Refusal> {
     let port = &listener["port"];
     let tls = &listener["tls"];
@@ -65,11 +97,13 @@ fn check(listener: &Value, listeners: &[Value]) -> Result<(), Refusal> {
         is_http(other) && other["port"] == *port && other["protocol"] != listener["protocol"]
     };
     let unknown = members(&tls["options"]).find(|(name, _)| !TLS_OPTIONS.contains(&name.as_str()));
-    if !is_http(listener) {
-        Err(Reason::UnsupportedProtocol.because("only HTTP and HTTPS are supported"))
+    if !is_http(listener) && !is_tcp(listener) {
+        Err(Reason::UnsupportedProtocol.because("only HTTP, HTTPS, TCP and TLS are supported"))
     } else if [HEALTH_PORT, METRICS_PORT, DIRECT_PORT].iter().any(|reserved| *port == *reserved) {
         Err(Reason::PortUnavailable
             .because(format!("the gateway's pods need port {port} for themselves")))
+    } else if is_tcp(listener) {
+        check_tcp(listener, listeners)
     } else if listeners.iter().any(is_rival) {
         Err(Reason::ProtocolConflict
             .because(format!("port {port} has listeners for HTTP and for HTTPS")))
@@ -123,7 +157,10 @@ impl Planner<'_> {
     ) -> Option<Value> {
         let Listener { spec, validation, unresolved, refusal, .. } = listener;
         let mut translated = pick(spec, &["name", "port", "protocol", "hostname"]);
-        if spec["protocol"] == "HTTP" {
+        if spec["protocol"] == "TLS" {
+            translated["tls"] = pick(&spec["tls"], &["mode"]);
+        }
+        if spec["protocol"] != "HTTPS" {
             return Some(translated);
         }
 
@@ -264,7 +301,13 @@ impl Listener {
         let is_kind = |reference: &Value, kind: &Kind| {
             reference["kind"] == kind.name && reference["group"].as_str().unwrap_or(GROUP) == GROUP
         };
-        let mut kinds = if is_http(spec) { vec![HTTP_ROUTE, GRPC_ROUTE] } else { Vec::new() };
+        let refusal = check(spec, items(&gateway["listeners"])).err();
+        let mut kinds = match text(&spec["protocol"]) {
+            "HTTP" | "HTTPS" => vec![HTTP_ROUTE, GRPC_ROUTE],
+            "TCP" if refusal.is_none() => vec![TCP_ROUTE],
+            "TLS" if refusal.is_none() => vec![TLS_ROUTE],
+            _ => Vec::new(),
+        };
         kinds.retain(|kind| {
             allowed.is_empty() || allowed.iter().any(|reference| is_kind(reference, kind))
         });
@@ -283,7 +326,7 @@ impl Listener {
         Self {
             spec: spec.clone(),
             kinds,
-            refusal: check(spec, items(&gateway["listeners"])).err(),
+            refusal,
             unresolved,
             is_served: false,
             validation: if spec["protocol"] == "HTTPS" { validation.clone() } else { Value::Null },

@@ -11,7 +11,7 @@
 //! | `model.rs`, `route.rs` | a Gateway, its listeners and a route, which the steps below fill in |
 //! | `gateway.rs`, `workload.rs`, `owned.rs` | a Gateway, what runs it, and how that is kept up to date |
 //! | `listeners.rs`, `attachment.rs` | its listeners, and which routes each takes |
-//! | `routes.rs`, `rules.rs`, `backends.rs`, `closing.rs`, `budget.rs` | what is served of a route |
+//! | `routes.rs`, `rules.rs`, `tcp.rs`, `backends.rs`, `closing.rs`, `budget.rs` | what is served of a route |
 //! | `extensions.rs` | policies and compositions |
 //! | `copies.rs` | the last good content of Secrets and `ConfigMap`s |
 //! | `status.rs` | reasons and conditions |
@@ -30,6 +30,7 @@ mod route;
 mod routes;
 mod rules;
 mod status;
+mod tcp;
 mod workload;
 
 use super::{

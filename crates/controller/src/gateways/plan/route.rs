@@ -8,8 +8,8 @@ use crate::{
         documents::{self, Files},
     },
 };
-use outrigger_gateway::resolved::Resolved;
-use serde_json::{Value, json};
+use outrigger_gateway::resolved::{ANNOTATION, Resolved};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// No listener can have this name.
@@ -49,6 +49,8 @@ pub(super) struct Route {
     pub(super) hostnames: Value,
     pub(super) rules: Vec<Value>,
     pub(super) resolved: Resolved,
+    /// Those of its document, besides the one for `resolved`.
+    pub(super) annotations: Map<String, Value>,
     /// The policies and compositions of its rules.
     pub(super) needs: Files,
     /// The first reference that could not be resolved.
@@ -77,10 +79,12 @@ impl Route {
             .collect();
         let rules: Value = self.rules.iter().map(without_empty_fields).collect();
         let spec = json!({"parentRefs": parents, "hostnames": self.hostnames, "rules": rules});
-        let mut files = documents::document(
+        let mut annotations = self.annotations.clone();
+        annotations.insert(ANNOTATION.to_owned(), json!(self.resolved).to_string().into());
+        let mut files = documents::annotated(
             self.key.kind,
             &self.name,
-            &self.resolved,
+            &Value::Object(annotations),
             &without_empty_fields(&spec),
         );
         files.extend(self.needs.clone());

@@ -11,11 +11,7 @@ use super::{
 use crate::{
     api::items,
     gateway_marks::GATEWAY,
-    gateways::{
-        cluster::{GRPC_ROUTE, HTTP_ROUTE, Key},
-        compiler::Mistake,
-        documents::Files,
-    },
+    gateways::{cluster::Key, compiler::Mistake, documents::Files},
     last_good,
     status::Condition,
 };
@@ -82,7 +78,7 @@ impl<'a> Planner<'a> {
     fn candidates(&self, gateway: &Gateway<'_>) -> BTreeMap<&'a str, Vec<Candidate<'a>>> {
         let cluster = self.cluster;
         let mut by_namespace = BTreeMap::<_, Vec<_>>::new();
-        for (key, object) in cluster.all(HTTP_ROUTE).chain(cluster.all(GRPC_ROUTE)) {
+        for (key, object) in cluster.routes() {
             let parent_refs = items(&object["spec"]["parentRefs"]);
             let target = |parent: &Value| key.target(parent, &[GATEWAY]);
             let parents = BTreeMap::from_iter(

@@ -9,12 +9,12 @@ use super::{
 use crate::{
     api::{SERVICE, items},
     gateways::{
-        cluster::{COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, members, text},
+        cluster::{COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, TCP_ROUTE, TLS_ROUTE, members, text},
         documents::Files,
     },
 };
 use outrigger_gateway::resolved::Resolved;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// As the Gateway API breaks ties: by age, and then by namespace and name.
@@ -38,12 +38,18 @@ impl Planner<'_> {
             hostnames: spec["hostnames"].clone(),
             rules: Vec::new(),
             resolved: Resolved::default(),
+            annotations: Map::new(),
             needs: Files::new(),
             unresolved: None,
             advice: String::new(),
             parents: Vec::new(),
         };
         route.resolved.rank = rank(key, object);
+        if [TCP_ROUTE.name, TLS_ROUTE.name].contains(&key.kind.name) {
+            self.translate_tcp_route(gateway, &mut route, object, spec);
+            return route;
+        }
+
         for rule in items(&spec["rules"]) {
             let rule = self.translate_rule(gateway, &mut route, rule);
             route.rules.push(rule);

@@ -5,7 +5,7 @@ use crate::{
     api::items,
     document::document,
     gateways::{
-        cluster::{GRPC_ROUTE, HTTP_ROUTE, Key, members, text},
+        cluster::{Key, members, text},
         compiler::Mistake,
     },
     status::{Condition, conditions},
@@ -108,7 +108,7 @@ impl Planner<'_> {
 
     pub(super) fn report_routes(&mut self) {
         let cluster = self.cluster;
-        for (key, route) in cluster.all(HTTP_ROUTE).chain(cluster.all(GRPC_ROUTE)) {
+        for (key, route) in cluster.routes() {
             if self.valid_routes.get(key) == Some(&true) {
                 self.keep_as_last_good(key, route, document(route));
             }

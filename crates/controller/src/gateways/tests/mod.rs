@@ -3,6 +3,7 @@
 mod gateways;
 mod policies;
 mod routes;
+mod tcp;
 
 use super::{
     cluster::{
