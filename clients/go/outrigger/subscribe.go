@@ -3,6 +3,7 @@ package outrigger
 import (
 	"context"
 	"log/slog"
+	"regexp"
 )
 
 const (
@@ -10,15 +11,26 @@ const (
 	inboxPrefix      = "inbox:"
 	generationPrefix = "outrigger-generation:"
 
+	metadataConsumerID = "consumerID"
+
 	verdictSuccess = "SUCCESS"
 	verdictDrop    = "DROP"
 )
 
+// wildcard finds what makes a topic a pattern.
+var wildcard = regexp.MustCompile(`\*$|(^|[/.])[*#+>]($|[/.])`)
+
 type subscription struct {
-	PubSub          string `json:"pubsubname"`
-	Topic           string `json:"topic"`
-	Route           string `json:"route"`
-	DeadLetterTopic string `json:"deadLetterTopic,omitempty"`
+	PubSub          string            `json:"pubsubname"`
+	Topic           string            `json:"topic"`
+	Route           string            `json:"route"`
+	DeadLetterTopic string            `json:"deadLetterTopic,omitempty"`
+	Metadata        map[string]string `json:"metadata,omitempty"`
+}
+
+// inbox says among which events a handler looks for duplicates.
+type inbox struct {
+	group, pubSub, topic string
 }
 
 // SubscribeOption changes a subscription.
@@ -34,11 +46,17 @@ func WithDeadLetterTopic(topic string) SubscribeOption {
 	return func(s *subscription) { s.DeadLetterTopic = topic }
 }
 
+// WithConsumerID gives the handler a consumer group of its own, so that a topic can have several handlers.
+func WithConsumerID(id string) SubscribeOption {
+	return func(s *subscription) { s.Metadata = map[string]string{metadataConsumerID: id} }
+}
+
 // Subscribe handles each event of a topic in one transaction, and a duplicate within a week has no effect.
 // After an error, the event is delivered again, also if its data does not fit D. [Reject] drops the event.
-// A second subscription to the same topic panics.
+// The topic may be a pattern such as "orders.*"; the attribute "topic" has the real one.
+// A second subscription to the same topic panics, unless it has its own [WithConsumerID].
 func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx, Event[D]) error, options ...SubscribeOption) {
-	app.subscribe(topic, options, func(ctx context.Context, _ subscription, id string, raw envelope) (string, error) {
+	app.subscribe(topic, options, func(ctx context.Context, _ inbox, id string, raw envelope) (string, error) {
 		err := applyOnce(ctx, app.state, id, raw, func(ctx context.Context, tx *Tx, event StreamEvent[D]) error {
 			return handler(ctx, tx, event.Event)
 		})
@@ -56,8 +74,8 @@ func Subscribe[D any](app *App, topic string, handler func(context.Context, *Tx,
 //
 // A rebuild applies every event again, so delete the view first.
 func Project[D any](app *App, topic string, handler func(context.Context, *Tx, StreamEvent[D]) error, options ...SubscribeOption) {
-	app.subscribe(topic, options, func(ctx context.Context, s subscription, id string, raw envelope) (string, error) {
-		generation, err := app.generation(ctx, s)
+	app.subscribe(topic, options, func(ctx context.Context, in inbox, id string, raw envelope) (string, error) {
+		generation, err := app.generation(ctx, in)
 		if err != nil {
 			return "", err
 		}
@@ -71,13 +89,29 @@ func Project[D any](app *App, topic string, handler func(context.Context, *Tx, S
 }
 
 // generation is what an operator can change, so that no event of a replay passes for a duplicate.
-func (a *App) generation(ctx context.Context, s subscription) (string, error) {
-	appID, err := a.appID(ctx)
-	if err != nil {
-		return "", err
-	}
-	entry, err := a.state.readLatest(ctx, generationPrefix+s.PubSub+"/"+s.Topic+"/"+appID)
+func (a *App) generation(ctx context.Context, in inbox) (string, error) {
+	entry, err := a.state.readLatest(ctx, generationPrefix+in.pubSub+"/"+in.topic+"/"+in.group)
 	return string(entry.Value), err
+}
+
+// inboxOf includes the consumer group, since handlers and apps can share a store, and each has to handle the event.
+func (a *App) inboxOf(ctx context.Context, s subscription, event envelope) (inbox, error) {
+	in := inbox{group: s.Metadata[metadataConsumerID], pubSub: s.PubSub, topic: s.Topic}
+	isPattern := wildcard.MatchString(s.Topic)
+	// The attribute of a dead letter names the topic where it failed, so only a pattern uses it.
+	if topic, _ := event.Attributes["topic"].(string); isPattern && topic != "" {
+		in.topic = topic
+	}
+	if in.group != "" {
+		return in, nil
+	}
+
+	appID, err := a.appID(ctx)
+	in.group = appID
+	if isPattern {
+		in.group += "--" + s.Topic
+	}
+	return in, err
 }
 
 // applyOnce needs no receipt, since an event has no result. A rejection leaves no record, so that a
@@ -97,25 +131,28 @@ func applyOnce[D any](ctx context.Context, state *State, id string, raw envelope
 	return err
 }
 
-func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, subscription, string, envelope) (string, error)) {
+func (a *App) subscribe(topic string, options []SubscribeOption, deliver func(context.Context, inbox, string, envelope) (string, error)) {
 	s := subscription{PubSub: a.state.client.config.PubSub, Topic: topic}
 	for _, apply := range options {
 		apply(&s)
 	}
 	// No gateway serves /dapr. The digest keeps a topic's characters out of the route.
 	s.Route = eventRoutes + identity(s.PubSub, topic)
+	if id := s.Metadata[metadataConsumerID]; id != "" {
+		s.Route = eventRoutes + identity(s.PubSub, topic, id)
+	}
 	a.subscriptions = append(a.subscriptions, s)
 	a.mux.HandleFunc("POST "+s.Route, withBody(func(ctx context.Context, body []byte) (any, error) {
 		event, err := parseEnvelope(body)
 		if err != nil {
 			return nil, err
 		}
-		appID, err := a.appID(ctx)
+		in, err := a.inboxOf(ctx, s, event)
 		if err != nil {
 			return nil, err
 		}
-		// Apps can share a store, and an event's id is unique only within its source or its stream.
-		verdict, err := deliver(ctx, s, identity(appID, s.PubSub, topic, event.Source, event.Subject, event.ID), event)
+		// An event's id is unique only within its source or its stream.
+		verdict, err := deliver(ctx, in, identity(in.group, in.pubSub, in.topic, event.Source, event.Subject, event.ID), event)
 		if err != nil {
 			return nil, errorf("the event %q of %q: %w", event.ID, topic, err)
 		}

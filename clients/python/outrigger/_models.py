@@ -44,6 +44,11 @@ class Event:
         """What has happened, such as `deposited`."""
         return str(self.attributes["type"])
 
+    @property
+    def topic(self) -> str:
+        """The topic that it was published to; empty if the event does not say."""
+        return str(self.attributes.get("topic") or "")
+
 
 class StreamEvent(Event):
     """An event of a stream."""

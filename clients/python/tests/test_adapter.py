@@ -156,6 +156,28 @@ def test_a_rejected_event_is_handled_after_a_redrive(app: FastAPI, outrigger: Ou
         outrigger.client.state.put("open", True)
 
 
+def test_each_handler_applies_an_event_of_each_topic_once(
+    app: FastAPI, outrigger: Outrigger
+) -> None:
+    def count(name: str, topic: str, consumer_id: str | None = None) -> None:
+        @outrigger.subscribe(topic, consumer_id=consumer_id)
+        def handle(cents: int, tx: Transaction, event: Event) -> None:
+            key = f"{name} {event.topic}"
+            tx.put(key, (tx.get(key) or 0) + cents)
+
+    count("invoice", "orders.eu")
+    count("mail", "orders.eu", "mail")
+    count("audit", "orders.*")
+
+    http = TestClient(app)
+    invoice, mail, audit = http.get("/dapr/subscribe").json()
+    assert mail["metadata"] == {"consumerID": "mail"}
+    for subscription, topic in [(invoice, "eu"), (mail, "eu"), (audit, "eu"), (audit, "us")] * 2:
+        http.post(subscription["route"], json={"id": "1", "topic": f"orders.{topic}", "data": 5})
+    for key in ["invoice orders.eu", "mail orders.eu", "audit orders.eu", "audit orders.us"]:
+        assert outrigger.client.state.get(key) == 5
+
+
 def test_the_wrong_kind_of_transaction_is_refused_at_once(outrigger: Outrigger) -> None:
     async def handle(tx: Transaction) -> None:
         tx.delete("key")

@@ -11,6 +11,7 @@ import { type StreamEvent, streamEvent } from "./stream.js";
 import { transact, type Transaction, type Work } from "./transaction.js";
 
 const INBOX_PREFIX = "inbox:";
+const WILDCARD = /\*$|(^|[/.])[*#+>]($|[/.])/;
 
 /** Handles an event. Binary data arrives as a `Buffer`. */
 export type Subscriber<T> = (
@@ -24,7 +25,7 @@ export type Projection<T> = (event: StreamEvent<T>, tx: Transaction) => void | P
 
 export type Outcome = "SUCCESS" | "DROP";
 
-/** The deliveries of one topic. */
+/** The deliveries to one handler. */
 export class Deliveries {
   #appId = process.env.APP_ID;
 
@@ -32,6 +33,7 @@ export class Deliveries {
     private readonly client: Client,
     private readonly pubsub: string,
     private readonly topic: string,
+    private readonly consumerId?: string,
   ) {}
 
   async toSubscriber<T>(event: CloudEvent<T>, handler: Subscriber<T>): Promise<Outcome> {
@@ -51,7 +53,7 @@ export class Deliveries {
   }
 
   async toProjection<T>(event: CloudEvent<T>, handler: Projection<T>): Promise<Outcome> {
-    let id = sha256(`${await this.#identity(event)}\n${await this.#generation()}`);
+    let id = sha256(`${await this.#identity(event)}\n${await this.#generation(event)}`);
     // What a rebuild delivers again is no duplicate.
     const rebuild = event.projectionrebuild;
     if (typeof rebuild === "string") id = sha256(`${id}\n${rebuild}`);
@@ -65,23 +67,31 @@ export class Deliveries {
     if (!(await scope.store.read(INBOX_PREFIX + id, "strong"))) await transact(scope, work, id);
   }
 
-  /** It includes the app, since apps that share a key prefix must each handle the event. */
-  async #identity({ source, subject, id }: CloudEvent): Promise<string> {
+  async #identity(event: CloudEvent): Promise<string> {
+    const { source, subject, id } = event;
     // Events without an id would all pass for duplicates of the first.
     if (!id) throw new OutriggerError(`an event of ${this.topic} has no id`);
-    return identity(await this.#app(), this.pubsub, this.topic, source, subject ?? "", id);
+    const topic = this.#topicOf(event);
+    return identity(await this.#group(), this.pubsub, topic, source, subject ?? "", id);
   }
 
   /** An operator can change this, so that no event of a replay passes for a duplicate. */
-  async #generation(): Promise<string> {
-    const key = `${GENERATION_PREFIX}${this.pubsub}/${this.topic}/${await this.#app()}`;
+  async #generation(event: CloudEvent): Promise<string> {
+    const key = `${GENERATION_PREFIX}${this.pubsub}/${this.#topicOf(event)}/${await this.#group()}`;
     return (await this.client.scope.store.read(key, "strong"))?.text ?? "";
   }
 
-  async #app(): Promise<string> {
+  /** The attribute of a dead letter names the topic where it failed, so only a pattern uses it. */
+  #topicOf({ topic }: CloudEvent): string {
+    return WILDCARD.test(this.topic) && topic ? topic : this.topic;
+  }
+
+  /** Handlers and apps may share an inbox, and each has to handle the event. */
+  async #group(): Promise<string> {
+    if (this.consumerId) return this.consumerId;
     const { transport } = this.client.scope.store;
     // An app beside a sidecar may not have the variable.
     this.#appId ||= (await transport.json<api.RuntimeMetadata>(api.getMetadata())).id;
-    return this.#appId;
+    return WILDCARD.test(this.topic) ? `${this.#appId}--${this.topic}` : this.#appId;
   }
 }

@@ -17,6 +17,8 @@ export interface CloudEvent<T = unknown> {
   type: string;
   subject?: string;
   time?: string;
+  /** The topic that it was published to. */
+  topic?: string;
   data: T;
   [attribute: string]: unknown;
 }

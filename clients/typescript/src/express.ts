@@ -42,6 +42,8 @@ export interface SubscribeOptions {
   pubsub?: string;
   /** Gets the events that are rejected, or that have used up their retries. */
   deadLetterTopic?: string;
+  /** The handler's own consumer group. A further handler of a topic needs one. */
+  consumerId?: string;
 }
 
 /** Handles a request, and returns the response's JSON. The type of `body` is not checked. */
@@ -129,7 +131,7 @@ export class Service {
   project<T = unknown>(
     topic: string,
     handler: Projection<T>,
-    options: Pick<SubscribeOptions, "pubsub"> = {},
+    options: Pick<SubscribeOptions, "pubsub" | "consumerId"> = {},
   ): void {
     this.#serve<T>(topic, options, (deliveries, event) => deliveries.toProjection(event, handler));
   }
@@ -159,15 +161,17 @@ export class Service {
 
   #serve<T>(
     topic: string,
-    { pubsub = this.client.scope.pubsub, deadLetterTopic }: SubscribeOptions,
+    { pubsub = this.client.scope.pubsub, deadLetterTopic, consumerId }: SubscribeOptions,
     deliver: (deliveries: Deliveries, event: CloudEvent<T>) => Promise<Outcome>,
   ): void {
     // No gateway serves /dapr. The digest keeps a topic's characters out of Express's path syntax.
-    const route = `/dapr/events/${identity(pubsub, topic)}`;
+    const names = consumerId ? [pubsub, topic, consumerId] : [pubsub, topic];
+    const route = `/dapr/events/${identity(...names)}`;
     if (this.#subscriptions.has(route))
-      throw new OutriggerError(`the topic ${topic} already has a handler`);
-    this.#subscriptions.set(route, { pubsubname: pubsub, topic, route, deadLetterTopic });
-    const deliveries = new Deliveries(this.client, pubsub, topic);
+      throw new OutriggerError(`the topic ${topic} already has a handler; use another consumerId`);
+    const metadata = consumerId ? { consumerID: consumerId } : undefined;
+    this.#subscriptions.set(route, { pubsubname: pubsub, topic, route, deadLetterTopic, metadata });
+    const deliveries = new Deliveries(this.client, pubsub, topic, consumerId);
     this.app.post(route, async (request, response) => {
       this.#delivered.add(request);
       try {

@@ -58,7 +58,7 @@ class Outrigger:
         self.client = Client(**options)
         self.async_client = AsyncClient(**options)
         self._app = app
-        self._subscriptions: list[dict[str, str]] = []
+        self._subscriptions: list[dict[str, Any]] = []
         self._actors = ActorRoutes(self._add_route, self.client, self.async_client)
         app.add_middleware(Middleware, public_paths=public_paths)
         app.exception_handler(Rejected)(_refuse)
@@ -81,12 +81,18 @@ class Outrigger:
         return once_endpoint(handler, self.client, self.async_client)
 
     def subscribe(
-        self, topic: str, *, pubsub: str | None = None, dead_letter_topic: str | None = None
+        self,
+        topic: str,
+        *,
+        pubsub: str | None = None,
+        dead_letter_topic: str | None = None,
+        consumer_id: str | None = None,
     ) -> Callable[[H], H]:
         """Makes `handler(data, tx)` or `handler(data, tx, event)` commit once for each event.
 
         `data` has the type of its annotation. A final `Rejected` drops the event; after any other
-        error, the event is delivered again.
+        error, the event is delivered again. `topic` may be a pattern such as `orders.*`. A further
+        handler of a topic needs a `consumer_id`, the name of its own consumer group.
         """
 
         def register(handler: H) -> H:
@@ -100,14 +106,16 @@ class Outrigger:
                 return handler(*(event.data_as(kind), tx, event)[: len(parameters)])
 
             is_async = inspect.iscoroutinefunction(handler)
-            subscription = self._add_subscription(pubsub, topic, Event, call, is_async)
+            subscription = self._add_subscription(pubsub, topic, consumer_id, Event, call, is_async)
             if dead_letter_topic:
                 subscription["deadLetterTopic"] = dead_letter_topic
             return handler
 
         return register
 
-    def projection(self, topic: str, *, pubsub: str | None = None) -> Callable[[H], H]:
+    def projection(
+        self, topic: str, *, pubsub: str | None = None, consumer_id: str | None = None
+    ) -> Callable[[H], H]:
         """Makes `handler(event, tx)` commit once for each `StreamEvent` of a topic.
 
         Any error halts the event's stream until a retry succeeds, so ignore unknown event types.
@@ -116,7 +124,7 @@ class Outrigger:
 
         def register(handler: H) -> H:
             is_async = inspect.iscoroutinefunction(handler)
-            self._add_subscription(pubsub, topic, StreamEvent, handler, is_async)
+            self._add_subscription(pubsub, topic, consumer_id, StreamEvent, handler, is_async)
             return handler
 
         return register
@@ -138,15 +146,22 @@ class Outrigger:
         uvicorn.run(self._app, **(defaults | options))
 
     def _add_subscription(
-        self, pubsub: str | None, topic: str, kind: type[Event], call: Handler, is_async: bool
-    ) -> dict[str, str]:
+        self,
+        pubsub: str | None,
+        topic: str,
+        consumer_id: str | None,
+        kind: type[Event],
+        call: Handler,
+        is_async: bool,
+    ) -> dict[str, Any]:
         pubsub = pubsub or self.client._store.pubsub
         # No gateway serves /dapr. The hash keeps a topic's characters out of the route's syntax.
-        route = f"/dapr/events/{combine(pubsub, topic)}"
+        names = [pubsub, topic, consumer_id] if consumer_id else [pubsub, topic]
+        route = f"/dapr/events/{combine(*names)}"
         if any(it["route"] == route for it in self._subscriptions):
-            raise ValueError(f"the topic {topic!r} already has a handler")
-        deliveries = Deliveries(self.client._store, pubsub, topic)
-        async_deliveries = AsyncDeliveries(self.async_client._store, pubsub, topic)
+            raise ValueError(f"the topic {topic!r} already has a handler; use another consumer_id")
+        deliveries = Deliveries(self.client._store, pubsub, topic, consumer_id)
+        async_deliveries = AsyncDeliveries(self.async_client._store, pubsub, topic, consumer_id)
 
         async def deliver(request: Request) -> JSONResponse:
             try:
@@ -167,8 +182,11 @@ class Outrigger:
         if not self._subscriptions:
             self._add_route("GET", "/dapr/subscribe", self._list_subscriptions)
         self._add_route("POST", route, deliver)
-        self._subscriptions.append({"pubsubname": pubsub, "topic": topic, "route": route})
-        return self._subscriptions[-1]
+        subscription: dict[str, Any] = {"pubsubname": pubsub, "topic": topic, "route": route}
+        if consumer_id:
+            subscription["metadata"] = {"consumerID": consumer_id}
+        self._subscriptions.append(subscription)
+        return subscription
 
     def _add_route(self, method: str, path: str, endpoint: Handler) -> None:
         # In front, so that no catch-all route of the app acknowledges an event.
