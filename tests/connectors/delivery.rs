@@ -6,6 +6,7 @@
 mod behaviours;
 mod grpc;
 mod handler;
+mod patterns;
 mod receivers;
 mod rig;
 mod sources;

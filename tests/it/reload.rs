@@ -102,7 +102,7 @@ fn subscriptions_come_and_go() -> Result<()> {
     until_problems(&node, &["subscription-failing"]);
     std::fs::remove_file(misspelt)?;
     until_problems(&node, &[]);
-    node.home.write("resources/pattern.yaml", &subscription("orders.*"))?;
+    node.home.write("resources/pattern.yaml", &subscription("orders.>.paid"))?;
     until_problems(&node, &["subscription-failing"]);
     Ok(())
 }

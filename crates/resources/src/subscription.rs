@@ -6,6 +6,7 @@ use crate::{
     issue::{Issue, Origin, Severity},
     mention::Noun,
     spellings::nearest,
+    topic_pattern::{TopicPattern, is_topic_pattern},
     value::Head,
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -101,20 +102,29 @@ impl Subscription {
             origin,
         };
 
-        if is_topic_pattern(&subscription.topic) {
-            let topic = &subscription.topic;
-            let message = format!(
-                "{topic} is a pattern, which no broker here supports: the subscription gets no events"
-            );
+        let topic = &subscription.topic;
+        if is_topic_pattern(topic)
+            && let Err(error) = TopicPattern::parse(topic)
+        {
             let origin = report.origin(spec.position_of("topic"));
+            let message = format!("{topic} {error}");
             let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
-            report.push(issue.remedy("Subscribe to each topic by its name."));
+            report.push(issue.remedy("Correct the pattern. Until then it gets no events."));
+        }
+        if let Err(placeholder) = consumer_id(&subscription.metadata) {
+            let origin = report.origin(spec.position_of("metadata"));
+            let message = format!("the consumerID {placeholder} has a placeholder, and is ignored");
+            let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
+            report.push(issue.remedy("Placeholders work only in the consumerID of a component."));
         }
 
         spec.mention(report, "pubsubname", Noun::PUBSUB);
-        for key in ["topic", "deadLetterTopic"] {
-            spec.mention_within(report, key, Noun::Topic, Some(&subscription.pubsub_name));
+        let broker = Some(subscription.pubsub_name.as_str());
+        // Scopes list the topics of a pattern, and not the pattern.
+        if !is_topic_pattern(topic) {
+            spec.mention_within(report, "topic", Noun::Topic, broker);
         }
+        spec.mention_within(report, "deadLetterTopic", Noun::Topic, broker);
         misspelt_options(report, &spec);
         spec.finish_spec(report);
         Some(subscription)
@@ -124,7 +134,7 @@ impl Subscription {
 /// Warns about keys of `spec.metadata` that look like typos of Outrigger's options. Other keys are left to the broker.
 fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
     for (key, position) in spec.key_positions("metadata") {
-        let near = nearest(key, ["rawPayload", "dropUnmatched"])
+        let near = nearest(key, ["rawPayload", "dropUnmatched", "consumerID"])
             .filter(|near| !near.eq_ignore_ascii_case(key));
         if near.is_some() {
             let message = format!("spec.metadata.{key} is not known");
@@ -135,11 +145,17 @@ fn misspelt_options(report: &mut Report, spec: &Fields<'_>) {
     }
 }
 
-/// Whether a topic is a wildcard pattern, as some brokers have: `orders/#`, `orders/+/new`, `orders.*`.
-#[must_use]
-pub fn is_topic_pattern(topic: &str) -> bool {
-    topic.ends_with('*')
-        || topic.split(['/', '.']).any(|segment| matches!(segment, "*" | "#" | "+" | ">"))
+/// The consumer group that the `metadata` of a subscription names, if any.
+///
+/// # Errors
+/// The value, if it has a placeholder such as `{uuid}`. Those are replaced only in components.
+pub fn consumer_id(metadata: &BTreeMap<String, String>) -> Result<Option<&str>, &str> {
+    let entry = metadata.iter().find(|(name, _)| name.eq_ignore_ascii_case("consumerID"));
+    match entry.map(|(_, value)| value.trim()) {
+        None | Some("") => Ok(None),
+        Some(value) if value.contains('{') => Err(value),
+        Some(value) => Ok(Some(value)),
+    }
 }
 
 fn one_route(report: &mut Report, spec: &mut Fields<'_>) -> Routes {

@@ -14,6 +14,7 @@ use crate::{
     member,
     message::NewMessage,
     names::check_name,
+    patterns,
     peers::{Connection, Peers},
     publish::Publisher,
     retention::KeepHandled,
@@ -344,11 +345,17 @@ impl Broker {
     }
 
     /// Deletes a group: its unhandled messages are no longer kept for it. Its open subscriptions end; see
-    /// [`SubscriptionHandle::ended`]. If a consumer subscribes during the deletion, the group stays.
+    /// [`SubscriptionHandle::ended`]. If a consumer subscribes during the deletion, the group stays. A topic pattern
+    /// by which the group has read `topic` is deleted too.
     ///
     /// # Errors
     /// When the store cannot be read or written.
     pub async fn forget(&self, topic: &str, group: &str) -> Result<(), StoreError> {
+        // First, or the sweeper would register the group again.
+        patterns::forget(&self.space, &self.name, |pattern, name| {
+            name == group && pattern.matches(topic)
+        })
+        .await?;
         forget(&self.space, &self.name, &self.sweeper, topic, group).await
     }
 }

@@ -75,6 +75,19 @@ pub trait ExternalBroker: Send + Sync + 'static {
         member: &'a str,
     ) -> BoxFuture<'a, Result<Arc<dyn Reader>, SubscribeError>>;
 
+    /// The topics whose names begin with `prefix`, and perhaps others. A topic pattern polls this, and reads each topic that matches.
+    ///
+    /// # Errors
+    /// [`ListTopicsError::Unsupported`] also if a new group would miss the events that a topic got before it was listed.
+    fn list_topics<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ListTopicsError>> {
+        let _ = prefix;
+        let remedy = "subscribe to each topic by its name".to_owned();
+        Box::pin(async { Err(ListTopicsError::Unsupported(remedy)) })
+    }
+
     /// Whether the app's group ends with its last reader, so that it can be missing after any restart.
     fn has_temporary_groups(&self) -> bool {
         false
@@ -363,6 +376,18 @@ pub enum DeleteGroupError {
     #[error("{0}")]
     Blocked(String),
     /// A part of the work may be done, and the request can be repeated.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Why a broker has not listed its topics.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ListTopicsError {
+    /// The broker, or the component's settings, cannot serve topic patterns. The text says what to do.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The system's error message. The call is retried.
     #[error("{0}")]
     Failed(String),
 }

@@ -6,13 +6,14 @@
 use crate::{
     counters::Counters,
     delivery::{Command, CommandSender, SETTLING_MAX, commands},
+    patterns::TopicSelection,
 };
 use outrigger_kernel::{Deadline, TaskHandle, World, within};
 use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -29,6 +30,8 @@ pub(crate) struct Dispatchers {
     closed: AtomicBool,
     /// See [`crate::BrokerSettings::keeps_without_subscribers`].
     keeps_without_subscribers: bool,
+    /// The topics that get a dispatcher as soon as they appear.
+    expected: Mutex<Vec<Weak<TopicSelection>>>,
 }
 
 /// A dispatcher that was started.
@@ -44,6 +47,7 @@ impl Dispatchers {
             running: Mutex::default(),
             closed: AtomicBool::new(false),
             keeps_without_subscribers,
+            expected: Mutex::default(),
         }
     }
 
@@ -109,7 +113,21 @@ impl Dispatchers {
         let subscribes = |((read_topic, _), running): (&GroupName, &RunningDispatcher)| {
             **read_topic == *topic && !running.commands.is_closed()
         };
-        self.keeps_without_subscribers || self.running.lock().iter().any(subscribes)
+        self.keeps_without_subscribers
+            || self.running.lock().iter().any(subscribes)
+            || self.is_expected(topic)
+    }
+
+    /// Counts the topics of `selection` as subscribed to, for as long as it lives.
+    pub(crate) fn expect(&self, selection: &Arc<TopicSelection>) {
+        let mut expected = self.expected.lock();
+        expected.retain(|other| other.strong_count() > 0);
+        expected.push(Arc::downgrade(selection));
+    }
+
+    fn is_expected(&self, topic: &str) -> bool {
+        let expected = self.expected.lock();
+        expected.iter().filter_map(Weak::upgrade).any(|selection| selection.contains(topic))
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -39,6 +39,7 @@
 //! | `groups/` | whose a group is, and when a `{uuid}` group ends |
 //! | `topic_limits/` | how much a topic may hold, and what happens when it is full |
 //! | `sweep.rs`, `retention.rs` | how old events are removed |
+//! | `patterns.rs` | how a topic keeps its events for a pattern that has not found it yet |
 //! | `claim_check/` | how large payloads travel by reference |
 //! | `stats.rs`, `survey.rs` | how far groups are behind |
 //!
@@ -138,6 +139,7 @@ mod metrics;
 mod names;
 mod outbox;
 mod ownership;
+mod patterns;
 mod peers;
 mod publish;
 mod pull;
@@ -175,7 +177,8 @@ pub use claim_check::{
     collector::{all_blobs, stored_blobs},
 };
 pub use connector::{
-    ConnectorError, DeleteGroupError, ExternalBroker, Reader, Receipt, Received, Redelivery,
+    ConnectorError, DeleteGroupError, ExternalBroker, ListTopicsError, Reader, Receipt, Received,
+    Redelivery,
 };
 pub use consumer::{Consumer, Delivery, StartOrder, Verdict, deliver_until};
 pub use counters::DispatchStats;

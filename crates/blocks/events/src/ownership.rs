@@ -3,6 +3,7 @@
 use crate::{
     api::problems::COPIES,
     outbox::OUTBOX,
+    patterns::PATTERNS,
     tables::{
         BLOBS, GROUPS, LATER, MESSAGES, OF_GROUPS, PARKED, REFERRERS, RETENTIONS, TEMPORARY_GROUPS,
         limits::LIMITS,
@@ -33,7 +34,7 @@ pub(crate) fn of(mut row: StoredRow<'_>) -> Owned {
     }
 
     let mut ownership = ownership_of_topic(&broker, &row.text()?);
-    if table == GROUPS.number() {
+    if [GROUPS.number(), PATTERNS.number()].contains(&table) {
         ownership.group = Some(row.text()?);
     } else if OF_GROUPS.contains(&table) {
         let _partition: u32 = row.part()?;

@@ -21,7 +21,9 @@ pub(crate) async fn subscribe_here(
     let (reply, joined) = oneshot::channel();
     let command = Command::Join { subscriber: Arc::clone(&subscriber), reply };
     let spawn = |commands, inbox, counters| {
-        let start = Start { commands, inbox, over, app: subscriber.options.app.clone() };
+        let app = subscriber.options.app.clone();
+        let is_handler = subscriber.options.has_consumer_id();
+        let start = Start { commands, inbox, over, app, is_handler };
         let assignment = Assignment::new(Arc::clone(context), name.clone(), counters);
         world.spawn("events dispatcher", Box::pin(dispatch::run(assignment, start)))
     };

@@ -3,7 +3,7 @@
 use crate::{error::SubscribeError, names::check_name};
 use outrigger_kernel::StorageName;
 use outrigger_resilience::{Backoff, Matching, Retry};
-use outrigger_resources::spellings;
+use outrigger_resources::{consumer_id, spellings};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The metadata entry by which a subscription says that it is no projection.
@@ -81,6 +81,11 @@ impl SubscribeOptions {
     /// Whether it is [no projection](Self::skipping).
     pub(crate) fn may_skip(&self) -> bool {
         allows_skipping(&self.metadata)
+    }
+
+    /// Whether its group is that of one handler of the app, and not that of the component.
+    pub(crate) fn has_consumer_id(&self) -> bool {
+        matches!(consumer_id(&self.metadata), Ok(Some(_)))
     }
 
     /// Validates the names of the topic, the group and the dead-letter topic.

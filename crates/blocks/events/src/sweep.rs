@@ -15,6 +15,7 @@ use crate::{
     error::StoreError,
     limits::COMMIT_WITHIN,
     names::TAIL_GROUP,
+    patterns::Sweep,
     retention::{KeepHandled, Retentions},
     settings::BrokerSettings,
     tables::{
@@ -333,8 +334,14 @@ async fn delete_batch(
     // only at its end.
     let snapshot = space.snapshot(Level::AtLeast(tx.read_revision())).await?;
     let snapshot = &*snapshot;
+    let now = space.world().wall();
+    let sweep = Sweep { tx: &tx, keys, names, start: stored_trim.start(), now };
+    let Some(groups) = sweep.deciding_groups(snapshot, groups.entries).await? else {
+        return Ok(true);
+    };
+
     let mut trim = stored_trim;
-    let next = next_deletions(snapshot, keys, names, kept, &groups.entries, &mut trim).await;
+    let next = next_deletions(snapshot, keys, names, kept, &groups, &mut trim).await;
     let Deletions { writes, has_more } = next.map_err(TransactError::Refused)?;
 
     if trim != stored_trim {

@@ -29,6 +29,7 @@
 //! | `0x0217` | external broker, topic | nothing: its app has subscribed there; see `relay/gate.rs` |
 //! | `0x0220` | broker, topic, partition, group, stamp | nothing: notifies a dispatcher of this failed message; see `groups/notice.rs` |
 //! | from `0x0230` | | see [`limits`] |
+//! | `0x0240` | broker, pattern, group | the topics that the group reads by this pattern; see `patterns.rs` |
 //!
 //! A message row with an empty value was a dead letter that was redriven or discarded: consumers skip it.
 //!

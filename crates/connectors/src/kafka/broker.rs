@@ -9,7 +9,8 @@ use super::{
 };
 use crate::ConnectorContext;
 use outrigger_events::{
-    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+    ConnectorError, ExternalBroker, ListTopicsError, NewMessage, PublishError, Reader,
+    SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use outrigger_resources::{Issue, Settings};
@@ -133,6 +134,19 @@ impl ExternalBroker for KafkaBroker {
 
     fn is_compacted<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(self.cluster.is_compacted(topic))
+    }
+
+    fn list_topics<'a>(
+        &'a self,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ListTopicsError>> {
+        Box::pin(async {
+            if !self.cluster.options.from_oldest {
+                let remedy = "set initialOffset: oldest in the component, or the first events of a new topic would be skipped";
+                return Err(ListTopicsError::Unsupported(remedy.to_owned()));
+            }
+            self.cluster.topics().await.map_err(|fault| ListTopicsError::Failed(fault.to_string()))
+        })
     }
 
     fn for_subscription(

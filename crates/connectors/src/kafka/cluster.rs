@@ -89,6 +89,14 @@ impl Cluster {
         pinging.await.map_err(|fault| self.locate(fault))
     }
 
+    /// The names of all topics that the user may describe.
+    pub(super) async fn topics(&self) -> Result<Vec<String>, KafkaFault> {
+        let listing = async {
+            self.client(&self.ping_client, Options::for_pings)?.topic_names(SETTING_TIMEOUT).await
+        };
+        listing.await.map_err(|fault| self.locate(fault))
+    }
+
     /// Whether the brokers say that they compact `topic`.
     pub(super) async fn is_compacted(&self, topic: &str) -> bool {
         let setting = async {

@@ -86,6 +86,20 @@ impl Producer {
         answer?.await
     }
 
+    /// The names of all topics.
+    pub(super) async fn topic_names(
+        self: Arc<Self>,
+        timeout: Duration,
+    ) -> Result<Vec<String>, KafkaFault> {
+        let answer = on_thread("kafka topics", move || {
+            let metadata = self.client.client().fetch_metadata(None, timeout);
+            let metadata = metadata.map_err(|error| self.fault(code_of(&error)))?;
+            self.link().has_answered();
+            Ok(Vec::from_iter(metadata.topics().iter().map(|topic| topic.name().to_owned())))
+        });
+        answer?.await
+    }
+
     /// The value of a setting of `topic`; empty if it has none.
     pub(super) async fn topic_setting(
         self: Arc<Self>,

@@ -25,7 +25,7 @@ use std::sync::{
 pub(super) struct KnownConsumer {
     stream: String,
     pub(super) name: String,
-    subject: String,
+    pub(super) subject: String,
     created: DateTime,
     /// The group has handled the stream up to this sequence number, at least.
     handled: Arc<AtomicU64>,

@@ -10,6 +10,7 @@ mod pubsub;
 mod pull_size;
 mod reader;
 mod server;
+mod subjects;
 mod tls;
 mod unsettled;
 

@@ -13,6 +13,7 @@ use super::{
     publisher::Publisher,
     reader::{JetStreamReader, Source, Terms},
     server::{NatsConnection, NatsServer},
+    subjects,
 };
 use crate::{
     ConnectorContext,
@@ -28,7 +29,8 @@ use async_nats::{
     },
 };
 use outrigger_events::{
-    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
+    ConnectorError, ExternalBroker, ListTopicsError, NewMessage, PublishError, Reader,
+    SubscribeError,
 };
 use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
 use outrigger_resources::{Issue, Settings, spellings};
@@ -419,6 +421,27 @@ impl ExternalBroker for JetStream {
             .noting(skips_backlog(self.consumer_config.deliver_policy).then(|| consumer.clone()))
             .following(follows_subject.then_some(consumer));
             Ok(Arc::new(member) as Arc<dyn Reader>)
+        })
+    }
+
+    fn list_topics<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ListTopicsError>> {
+        Box::pin(async move {
+            if self.consumer_config.deliver_policy != DeliverPolicy::All {
+                let remedy = "set deliverPolicy: all in the component, or the first events of a new subject would be skipped";
+                return Err(ListTopicsError::Unsupported(remedy.to_owned()));
+            }
+
+            let connection = self.server.connection().await;
+            let connection =
+                connection.map_err(|error| ListTopicsError::Failed(error.to_string()))?;
+            let mut topics =
+                subjects::stored(&connection.jetstream, self.stream.as_deref(), prefix).await?;
+            // A stream forgets a subject with its last message. The subject stays a topic, so that its next message is read at once.
+            topics.extend(self.consumers.lock().values().map(|known| known.subject.clone()));
+            Ok(topics)
         })
     }
 

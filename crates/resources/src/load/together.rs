@@ -6,6 +6,8 @@ use crate::{
     resiliency::{BUILT_IN_POLICIES, PolicyKind, PolicyNames, Resiliency},
     resource::{Body, Resource},
     spellings::nearest,
+    subscription::consumer_id,
+    topic_pattern::is_topic_pattern,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,18 +22,20 @@ pub fn check_together(resources: &mut Vec<Resource>) -> Vec<Issue> {
     check_policies(resources, &mut issues);
     super::resiliencies::check(resources, &mut issues);
     check_subscriptions(resources, &mut issues);
+    check_patterns(resources, &mut issues);
     super::link::link(resources, &mut issues);
     issues
 }
 
-/// An app has one subscription to a topic; of several the first is used.
+/// An app has one subscription to a topic for each `consumerID`; of several the first is used.
 fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
-    let mut seen: BTreeMap<(&str, &str), ByScope<'_>> = BTreeMap::new();
+    let mut seen: BTreeMap<(&str, &str, Option<&str>), ByScope<'_>> = BTreeMap::new();
     for resource in resources {
         let Body::Subscription(subscription) = &resource.body else { continue };
         let pubsub = &*subscription.pubsub_name;
         let topic = &*subscription.topic;
-        let earlier = seen.entry((pubsub, topic)).or_default();
+        let group = consumer_id(&subscription.metadata).unwrap_or_default();
+        let earlier = seen.entry((pubsub, topic, group)).or_default();
         let name = &resource.head().name;
         if let Some(first) = earlier.add(resource) {
             let other = &first.head().name;
@@ -42,8 +46,38 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
             let origin = resource.origin.clone();
             let issue = Issue::new(Severity::Warning, codes::DUPLICATE_NAME, origin, message);
             issues.push(
-                issue.remedy("Put the routes of both into one, with rules (dapr.io/v2alpha1)."),
+                issue.remedy("Give each its own consumerID in spec.metadata, or put the routes of both into one, with rules (dapr.io/v2alpha1)."),
             );
+        }
+    }
+}
+
+/// The types of brokers that can list their topics.
+const WITH_PATTERNS: [&str; 4] =
+    ["pubsub.outrigger", "pubsub.in-memory", "pubsub.kafka", "pubsub.jetstream"];
+
+/// Warns of patterns on brokers that cannot serve them. The app's other subscriptions work, so it is no error.
+fn check_patterns(resources: &[Resource], issues: &mut Vec<Issue>) {
+    for resource in resources {
+        let Body::Subscription(subscription) = &resource.body else { continue };
+        let topic = &subscription.topic;
+        if !is_topic_pattern(topic) {
+            continue;
+        }
+
+        let broker = resources.iter().find_map(|other| match &other.body {
+            Body::Component(component) if component.head.name == subscription.pubsub_name => {
+                Some(&component.type_name)
+            }
+            _ => None,
+        });
+        if let Some(type_name) = broker.filter(|name| !WITH_PATTERNS.contains(&name.as_str())) {
+            let message = format!(
+                "{topic} is a pattern, which {type_name} does not support: the subscription gets no events"
+            );
+            let origin = resource.origin.clone();
+            let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
+            issues.push(issue.remedy("Subscribe to each topic by its name."));
         }
     }
 }

@@ -106,6 +106,28 @@ fn duplicates_and_undefined_policies_are_reported() {
 }
 
 #[test]
+fn a_pattern_needs_a_broker_that_lists_its_topics() {
+    for (type_name, warnings) in [("pubsub.outrigger", 0), ("pubsub.redis", 2)] {
+        let mut text = format!(
+            "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: bus}}\n\
+             spec: {{type: {type_name}, version: v1, metadata: [{{name: consumerID, value: x}}]}}\n"
+        );
+        for name in ["invoice", "mail"] {
+            text += &format!(
+                "---\napiVersion: dapr.io/v1alpha1\nkind: Subscription\nmetadata: {{name: {name}}}\n\
+                 spec: {{pubsubname: bus, topic: t.*, route: /a, metadata: {{consumerID: {name}}}}}\n"
+            );
+        }
+
+        let folder = Folder::new("patterns", &[("s.yaml", text.as_bytes())]);
+        let (_, issues) = load(std::slice::from_ref(&folder.0));
+        let issues = describe_issues(&issues, &folder.0);
+        assert_eq!(issues.len(), warnings, "{issues:?}");
+        assert!(issues.iter().all(|issue| issue.contains("pubsub.redis does not support")));
+    }
+}
+
+#[test]
 fn unused_subscriptions_are_reported() {
     let subscription = |name: &str, topic: &str, scope: &str| {
         format!(
@@ -115,7 +137,7 @@ fn unused_subscriptions_are_reported() {
     };
 
     let text = subscription("one", "t", "a") + &subscription("other", "t", "b");
-    let text = text + &subscription("two", "t", "a, c") + &subscription("all", "t/#", "");
+    let text = text + &subscription("two", "t", "a, c") + &subscription("all", "t/#/u", "");
     let folder = Folder::new("subscriptions", &[("s.yaml", text.as_bytes()), ("x.yaml.txt", b"a")]);
     let (resources, issues) = load(std::slice::from_ref(&folder.0));
     assert_eq!(resources.len(), 4);
@@ -123,7 +145,7 @@ fn unused_subscriptions_are_reported() {
         describe_issues(&issues, &folder.0),
         [
             "x.yaml.txt: warning OUTR-0147: the file is skipped: its name ends in .txt",
-            "s.yaml:22:32: warning OUTR-0116: t/# is a pattern, which no broker here supports: the subscription gets no events",
+            "s.yaml:22:32: warning OUTR-0116: t/#/u is no valid pattern: > and # must be its last level",
             "s.yaml:13:1: warning OUTR-0136: the subscription two is not used: one, at s.yaml:1:1, has the topic t of bus",
         ]
     );

@@ -8,6 +8,7 @@ use crate::{
     survey::FAILURES_MIN,
 };
 use outrigger_kernel::{StorageName, Wall};
+use outrigger_resources::is_topic_pattern;
 use outrigger_server::{
     Host,
     problems::{ListedProblem, Severity, command_line, most_urgent},
@@ -38,9 +39,22 @@ pub(crate) fn problems(host: &Host) -> Vec<ListedProblem> {
                 Some(app.as_str()),
             )));
         }
-        problems.extend(subscriptions.refusals().iter().map(|((pubsub, topic), failure)| {
-            unread(&host.storage_name(), (pubsub, topic), (failure.since, &failure.cause))
-        }));
+        for (key, failure) in subscriptions.refusals() {
+            let topic = match &key.consumer_id {
+                Some(group) => format!("{} with the consumerID {group}", key.topic),
+                None => key.topic.to_string(),
+            };
+            let app = host.storage_name();
+            let mut problem = unread(&app, (&key.pubsub, &topic), (failure.since, &failure.cause));
+            if is_topic_pattern(&key.topic) {
+                // Some of its topics may be served.
+                problem.what = format!(
+                    "the subscription to {}/{topic} does not get all of its events",
+                    key.pubsub
+                );
+            }
+            problems.push(problem);
+        }
     }
 
     problems.extend(Subscriptions::without_port(host).iter().map(|subscription| {

@@ -3,6 +3,7 @@
 //! A subscription of the app would join that group, and each reader would get only a part of the events. Serving one of the two
 //! would lose the other's events altogether. So neither reads, and the events wait in the broker until the setup is corrected.
 
+use outrigger_resources::{TopicPattern, is_topic_pattern};
 use outrigger_server::{Component, Components};
 use std::{
     collections::BTreeMap,
@@ -59,13 +60,19 @@ impl ReservedTopics {
         Self { is_strict, ..self }
     }
 
-    /// Notes that the app wants `topic`. Returns why it may not subscribe, if the topic is reserved.
+    /// Notes that the app wants `topic`. Returns why it may not subscribe, if the topic, or one of a pattern, is reserved.
     pub(crate) fn against_app(
         components: &Components,
         pubsub: &str,
         topic: &str,
     ) -> Option<GroupConflict> {
-        let reservation = components.of::<Self>().get(pubsub)?.topics.get(topic)?;
+        let topics = &components.of::<Self>().get(pubsub)?.topics;
+        let reservation = if is_topic_pattern(topic) {
+            let pattern = TopicPattern::parse(topic).ok()?;
+            topics.iter().find(|(name, _)| pattern.matches(name))?.1
+        } else {
+            topics.get(topic)?
+        };
         reservation.is_contested.store(true, Ordering::Release);
         Some(GroupConflict::With(reservation.reader.clone()))
     }

@@ -93,6 +93,8 @@ pub(crate) struct Start {
     pub(crate) over: Option<ForeignClaim>,
     /// The app of the first consumer.
     pub(crate) app: StorageName,
+    /// Whether that consumer is a handler of the app with a group of its own.
+    pub(crate) is_handler: bool,
 }
 
 /// Runs the dispatcher until it has no consumers. However it ends, even by a panic, its queue closes, which wakes all
@@ -101,7 +103,7 @@ pub(crate) async fn run(assignment: Assignment, mut start: Start) {
     // Before the first read, so that nothing published after it goes unnoticed.
     let watch = assignment.space().watch(assignment.topic_keys.all());
     // Boxed: this future is larger than the dispatcher, and the task would keep that memory for its lifetime.
-    match Box::pin(open(&assignment, &start.app, start.over.as_ref())).await {
+    match Box::pin(open(&assignment, &start.app, start.is_handler, start.over.as_ref())).await {
         Ok(opened) => Dispatcher::new(assignment, start, watch, opened).run().await,
         Err(error) => {
             start.inbox.close();

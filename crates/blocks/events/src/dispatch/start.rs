@@ -33,13 +33,14 @@ pub(super) struct OpenedGroup {
 pub(super) async fn open(
     assignment: &Assignment,
     app: &StorageName,
+    is_handler: bool,
     over: Option<&ForeignClaim>,
 ) -> Result<OpenedGroup, StoreError> {
     let Assignment { topic_keys: topic, group_keys: group, .. } = assignment;
     let space = assignment.space();
     let deadline = Deadline::after(&**space.world(), COMMIT_WITHIN);
     let ((cursor, registered, members), committed) =
-        space.transact(deadline, |tx| claim(tx, assignment, app, over)).await?;
+        space.transact(deadline, |tx| claim(tx, assignment, app, is_handler, over)).await?;
     let claimed = OwnClaim { key: group.claim.clone(), revision: committed.revision };
     let mut seen = committed.revision;
     if cursor.inherits {
@@ -68,6 +69,7 @@ async fn claim(
     tx: Tx,
     assignment: &Assignment,
     app: &StorageName,
+    is_handler: bool,
     over: Option<&ForeignClaim>,
 ) -> Result<(Cursor, Group, Members), TransactError<StoreError>> {
     let Assignment { context, topic_keys: topic, group_keys: group, .. } = assignment;
@@ -102,9 +104,10 @@ async fn claim(
     // A new group starts at the earliest stored message. Deleted messages count as settled, so that its lag is exact.
     let trim = read::<Trim>(&tx, &topic.trim).await?.unwrap_or_default();
     let LogStart { after: floor, deleted: settled } = trim.start();
-    // Only the group of a component can be another one's successor.
+    // The group of a component can be another one's successor. So can that of a handler, which may have had no `consumerID` before.
+    let may_succeed = !is_auxiliary || is_handler;
     let inherits =
-        settled > 0 && !is_auxiliary && !context.temporary_groups.contains(&assignment.group);
+        settled > 0 && may_succeed && !context.temporary_groups.contains(&assignment.group);
     let cursor = Cursor { floor: floor.into(), settled, inherits, ..Cursor::default() };
     let registered = Group { registered_at_ms: context.space.world().wall().0, ..Group::default() };
     put(&tx, &group.group, &registered);

@@ -2,7 +2,7 @@
 
 use crate::{
     NewMessage, PublishError, SubscribeError, SubscribeOptions,
-    connector::{ConnectorError, DeleteGroupError, ExternalBroker, Reader},
+    connector::{ConnectorError, DeleteGroupError, ExternalBroker, ListTopicsError, Reader},
     dead_letter::Cause,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -76,6 +76,19 @@ impl ExternalBroker for PrefixedTopics {
         Box::pin(async move {
             let name = self.name(topic).map_err(|why| SubscribeError::External(why.to_string()))?;
             self.broker.read(&name, group, member).await
+        })
+    }
+
+    fn list_topics<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ListTopicsError>> {
+        Box::pin(async move {
+            let namespace =
+                self.name("").map_err(|why| ListTopicsError::Failed(why.to_string()))?;
+            let topics = self.broker.list_topics(&[&*namespace, prefix].concat()).await?;
+            let own = topics.iter().filter_map(|topic| topic.strip_prefix(&namespace));
+            Ok(own.map(str::to_owned).collect())
         })
     }
 

@@ -3,12 +3,14 @@
 use super::forget::forget;
 use crate::{
     error::StoreError,
+    patterns,
     peers::Peers,
     sweep::Sweeper,
     tables::{GROUPS, TEMPORARY_GROUPS, TemporaryGroup},
 };
 use outrigger_kernel::{Deadline, StorageName, within};
 use outrigger_keyspace::{Level, Record, Space, Write};
+use outrigger_resources::is_topic_pattern;
 use outrigger_work::Scan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
@@ -81,13 +83,23 @@ impl TemporaryGroups {
         }
     }
 
+    /// Deletes `group`, and the groups of topic patterns that are named after it.
     async fn delete(&self, group: &str) -> Result<(), StoreError> {
+        let of_patterns = format!("{group}--");
+        let is_meant = |name: &str| {
+            name == group || name.strip_prefix(&of_patterns).is_some_and(is_topic_pattern)
+        };
+        patterns::forget(&self.space, &self.broker, |_, name| is_meant(name)).await?;
+
         let snapshot = self.space.snapshot(Level::Linearizable).await?;
         let groups = Scan::new(&*snapshot, &GROUPS, GROUPS.range(&(self.broker.to_string(),)))
             .rows()
             .await?;
-        for (_, topic, _) in groups.iter().map(|row| &row.key).filter(|(.., name)| name == group) {
-            forget(&self.space, &self.broker, &self.sweeper, topic, group).await?;
+        for row in &groups {
+            let (_, topic, name) = &row.key;
+            if is_meant(name) {
+                forget(&self.space, &self.broker, &self.sweeper, topic, name).await?;
+            }
         }
         let key = TEMPORARY_GROUPS.key(&(self.broker.to_string(), group.to_owned()));
         self.space.write_making_room(vec![Write::Delete { key }]).await?;

@@ -19,6 +19,7 @@ mod groups;
 mod known_topics;
 pub(crate) mod machine;
 mod order;
+mod patterns;
 mod problems;
 mod publishing;
 mod pulling;

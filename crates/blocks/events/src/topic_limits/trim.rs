@@ -12,6 +12,7 @@ use super::{
 use crate::{
     error::StoreError,
     groups::notice,
+    patterns::Sweep,
     sweep::{DELETE_BATCH, Sweeper, delete_front, size, weigh},
     tables::{
         GroupKeys, RETENTIONS, TopicKeys, Trim,
@@ -52,10 +53,17 @@ impl BoundedTopic {
             // The topic holds streams, which no limit applies to.
             return Ok(Some(Usage::default()));
         }
-        tx.scan(&self.keys.groups, usize::MAX, Direction::Forward).await?;
+        let groups = tx.scan(&self.keys.groups, usize::MAX, Direction::Forward).await?;
         let trim = tx.get_raw(&self.keys.trim).await?;
         let trim = trim.map(|value| Trim::decode_record(value.bytes)).transpose()?;
         let trim = trim.unwrap_or_default();
+        let now = self.space.world().wall();
+        let sweep =
+            Sweep { tx: &tx, keys: &self.keys, names: &self.names, start: trim.start(), now };
+        if sweep.pattern_groups(&groups.entries).await?.is_none() {
+            return Ok(None);
+        }
+
         let drops_key = DROPS.key(&self.names);
         let drops = tx.get_raw(&drops_key).await?;
         let drops = drops.map(|value| Drops::decode_record(value.bytes)).transpose()?;

@@ -1,29 +1,19 @@
 //! What the callers of an app's subscriptions and their reconciler tell each other: the desired state, and how far it is reached.
 
 use super::{
-    open_streams::StreamingSubscriptions, subscription::Subscription, target::DeliveryTarget,
+    open_streams::StreamingSubscriptions,
+    subscription::{Failure, Refusals, Subscription},
+    target::DeliveryTarget,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
 use outrigger_calls::Health;
-use outrigger_kernel::Wall;
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::Components;
 use std::{
-    collections::BTreeMap,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::sync::watch;
-
-/// Since when and why something does not work.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) since: Wall,
-    pub(crate) cause: String,
-}
-
-/// The subscriptions that are refused.
-pub(crate) type Refusals = BTreeMap<super::subscription::Key, Failure>;
 
 /// The desired state.
 #[derive(Clone, Debug)]

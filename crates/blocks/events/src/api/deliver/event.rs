@@ -38,6 +38,8 @@ pub(crate) struct EventReader {
     expects: Expected,
     /// Whether an event that no route takes becomes a dead letter.
     keeps_unmatched: bool,
+    /// Whether the app has asked for a pattern, and not for this topic by its name.
+    is_of_pattern: bool,
     path: AppPath,
     names: envelope::Names,
 }
@@ -162,6 +164,7 @@ impl EventReader {
             },
             keeps_unmatched: subscription.dead_letter_topic.is_some()
                 && !subscription.is_set(names::DROP_UNMATCHED),
+            is_of_pattern: subscription.found_by.is_some() || subscription.is_pattern(),
             path,
             ..Self::accepting_all(&subscription.pubsub)
         })
@@ -173,6 +176,7 @@ impl EventReader {
             pubsub: Arc::clone(pubsub),
             expects: Expected::Anything,
             keeps_unmatched: false,
+            is_of_pattern: false,
             path: AppPath::Fixed(Arc::default(), None),
             names: envelope::Names {
                 event_type: names::EVENT_TYPE.to_owned(),
@@ -195,7 +199,12 @@ impl EventReader {
         delivery: Delivery,
         now: impl FnOnce() -> Wall,
     ) -> Result<Event, Verdict> {
-        let (json, mut envelope) = match self.expects {
+        // They are copies of events that the pattern may have had already. Two handlers could also pass one back and forth for ever.
+        if self.is_of_pattern && delivery.metadata.contains_key(dead_letter::CAUSE) {
+            return Err(Verdict::Ack);
+        }
+
+        let (mut json, mut envelope) = match self.expects {
             Expected::RawPayloads => self.wrap(&delivery),
             _ if delivery.metadata.contains_key(BINARY_MODE) => self.assemble(&delivery),
             Expected::Envelopes => parse(&delivery.data),
@@ -204,6 +213,16 @@ impl EventReader {
                 _ => parse(&Bytes::from_static(b"{}")),
             },
         }?;
+        // A publisher that does not go through a runtime may leave the attribute out. What Kafka's subscribers get unchanged stays
+        // so; they have the metadata `__topic`.
+        if self.is_of_pattern
+            && json != "null"
+            && !delivery.metadata.contains_key(BINARY_MODE)
+            && envelope.text("topic").as_deref() != Some(&*delivery.topic)
+        {
+            envelope.set_text("topic", &delivery.topic);
+            json = envelope.to_json();
+        }
         if delivery.metadata.contains_key(names::TRACEPARENT) && envelope.trace_parent().is_none() {
             add_trace(&mut envelope, &delivery.metadata);
         }

@@ -7,14 +7,16 @@
 //!   the app's streams --------------> stream ------'    (the broker calls it)            StreamChannel
 //! ```
 //!
-//! There is one [`Subscriptions`] per app. It discovers the app's subscriptions, subscribes as the component's consumer
-//! group, sends events in the app's protocol, and turns each response into a verdict. Retries, backoff, dead letters
+//! There is one [`Subscriptions`] per app. It discovers the app's subscriptions, subscribes as their consumer
+//! groups, sends events in the app's protocol, and turns each response into a verdict. Retries, backoff, dead letters
 //! and durability belong to `crate::delivery` and its sources; interpreting responses belongs here.
 //!
 //! | file | what |
 //! |---|---|
 //! | `subscriptions.rs`, `desired.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
 //! | `subscription.rs` | the definition of a subscription, and its retry defaults |
+//! | `refusal.rs` | why a subscription is not opened |
+//! | `patterns.rs`, `pattern_stream.rs`, `topic_search.rs` | topic patterns: for routes, for streams, and finding their topics |
 //! | `discovery.rs` | asking the app for its subscriptions |
 //! | `topic_consumer.rs`, `app_consumer.rs` | the consumers that the broker calls |
 //! | `delivery.rs` | one request to the app, through the policy stack |
@@ -48,7 +50,10 @@ mod in_process;
 mod interruptions;
 mod listeners;
 mod open_streams;
+mod pattern_stream;
+mod patterns;
 mod reconciler;
+mod refusal;
 mod slow_start;
 pub(crate) mod standby;
 mod stream;
@@ -61,6 +66,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod topic_consumer;
+mod topic_search;
 
 pub use event::attach;
 pub use in_process::{HandledBy, in_process};

@@ -3,9 +3,11 @@
 use super::{
     delivery::Context,
     interruptions::Interruptions,
-    listeners::Listeners,
+    listeners::{Listeners, REOPENED_WITHIN},
     stream_ends::Membership,
-    subscription::{Key, Subscription, change_grace, in_flight, is_alike, is_same},
+    subscription::{
+        Failure, Key, Refusals, Subscription, change_grace, in_flight, is_alike, is_same,
+    },
     target::DeliveryTarget,
 };
 use crate::{
@@ -13,7 +15,9 @@ use crate::{
     consumer::Consumer,
     error::SubscribeError,
 };
+use outrigger_kernel::World;
 use outrigger_keyspace::Space;
+use outrigger_resources::TopicPattern;
 use outrigger_server::Components;
 use parking_lot::Mutex;
 use std::{
@@ -37,7 +41,7 @@ pub(crate) enum StreamRefused {
     /// It names no topic.
     #[error("the topic is missing")]
     NoTopic,
-    /// The topic is a wildcard pattern, or the dead-letter topic cannot be used.
+    /// The pattern or the dead-letter topic cannot be used.
     #[error("{0}")]
     Invalid(String),
     /// The component's scopes do not let the app subscribe to the topic.
@@ -90,6 +94,11 @@ struct Open {
 /// One topic, and the streams subscribed to it.
 #[derive(Debug)]
 pub(super) struct StreamTopic {
+    pub(super) key: Key,
+    /// Set if the streams have asked for a pattern.
+    pub(super) pattern: Option<TopicPattern>,
+    /// Why the streams of a pattern do not get all of their events.
+    pub(super) failure: Mutex<Option<Failure>>,
     /// The first stream's subscription, which decides retries and dead letters.
     pub(super) subscription: Arc<Subscription>,
     /// Replaced when only its broker changes.
@@ -120,10 +129,13 @@ impl StreamingSubscriptions {
 
         let context = Context::new(target.clone(), &component, &subscription, false)
             .map_err(|error| StreamRefused::Invalid(error.to_string()))?;
+        let pattern = subscription.is_pattern().then(|| subscription.checked_pattern(&component));
+        let pattern =
+            pattern.transpose().map_err(|error| StreamRefused::Invalid(error.to_string()))?;
+        let key = subscription.key();
         let subscription = Arc::new(subscription);
         let same = |topic: &&Arc<StreamTopic>| {
-            topic.is_subscribed_to(&subscription.key())
-                && is_same(&topic.component.borrow(), &component)
+            topic.is_subscribed_to(&key) && is_same(&topic.component.borrow(), &component)
         };
         let join = |topic: &StreamTopic| {
             let has_dead_letters = topic.subscription.dead_letter_topic.is_some();
@@ -140,6 +152,9 @@ impl StreamingSubscriptions {
         }
 
         let topic = Arc::new(StreamTopic {
+            key,
+            pattern,
+            failure: Mutex::default(),
             subscription: Arc::clone(&subscription),
             listeners: Listeners::new(in_flight(&component)),
             component: watch::Sender::new(component),
@@ -162,6 +177,21 @@ impl StreamingSubscriptions {
         self.open.lock().topics.values().flat_map(|topic| topic.listeners.subscriptions()).collect()
     }
 
+    /// The patterns whose streams do not get all of their events.
+    pub(super) fn refusals(&self) -> Refusals {
+        let open = self.open.lock();
+        let failures = open.topics.values().filter_map(|topic| {
+            let failure = topic.failure.lock().clone()?;
+            Some((topic.key.clone(), failure))
+        });
+        failures.collect()
+    }
+
+    /// Why a stream has ended before it was open.
+    pub(super) fn why_not_opened(&self) -> StreamRefused {
+        if self.is_closed() { StreamRefused::Stopping } else { StreamRefused::Changed }
+    }
+
     /// Updates the app's active routes.
     pub(super) fn set_routes(&self, routes: ActiveRoutes) {
         self.routes.send_replace(routes);
@@ -172,10 +202,11 @@ impl StreamingSubscriptions {
         self.routes.borrow().get(key).cloned()
     }
 
-    /// The streams subscribed to a topic.
+    /// The streams subscribed to a topic: by its name, or else by a pattern.
     pub(super) fn listeners(&self, key: &Key) -> Option<Arc<Listeners>> {
         let open = self.open.lock();
-        let topic = open.topics.values().find(|topic| topic.is_subscribed_to(key))?;
+        let by_name = open.topics.values().find(|topic| topic.is_subscribed_to(key));
+        let topic = by_name.or_else(|| open.topics.values().find(|topic| topic.matches(key)))?;
         (topic.listeners.count() > 0).then(|| Arc::clone(&topic.listeners))
     }
 
@@ -186,10 +217,13 @@ impl StreamingSubscriptions {
             let app_id = old.app.name().id();
             let is_reserved =
                 ReservedTopics::against_app(now, &old.name, &topic.subscription.topic).is_some();
+            let is_allowed = |new: &PubsubComponent| {
+                topic.pattern.is_some() || new.can_subscribe(app_id, &topic.subscription.topic)
+            };
             match now
                 .of::<PubsubComponent>()
                 .get(&*old.name)
-                .filter(|new| !is_reserved && new.can_subscribe(app_id, &topic.subscription.topic))
+                .filter(|new| !is_reserved && is_allowed(new))
             {
                 Some(new) if is_same(&old, new) => {}
                 Some(new) if is_alike(&old, new) => {
@@ -249,7 +283,15 @@ impl StreamTopic {
 
     /// Whether its streams are subscribed to the topic `key`, and are not ending.
     fn is_subscribed_to(&self, key: &Key) -> bool {
-        self.subscription.key() == *key && self.stop.borrow().is_none()
+        self.key == *key && self.stop.borrow().is_none()
+    }
+
+    /// The same for streams of a pattern.
+    fn matches(&self, key: &Key) -> bool {
+        self.pattern.as_ref().is_some_and(|pattern| pattern.matches(&key.topic))
+            && self.key.pubsub == key.pubsub
+            && self.key.consumer_id == key.consumer_id
+            && self.stop.borrow().is_none()
     }
 }
 
@@ -275,5 +317,32 @@ impl TopicGuard {
 impl Drop for TopicGuard {
     fn drop(&mut self) {
         self.streams.open.lock().topics.remove(&self.number);
+    }
+}
+
+/// Waits until the streams are to end, and returns their grace period. With a clock to `linger` by, the topic outlasts its last
+/// stream for longer than events wait for the next.
+pub(super) async fn until_ended(
+    guard: &TopicGuard,
+    topic: &StreamTopic,
+    linger: Option<&dyn World>,
+) -> Duration {
+    let mut stop = topic.stop.subscribe();
+    let unused = async {
+        loop {
+            topic.listeners.empty().await;
+            if let Some(world) = linger {
+                world.sleep(REOPENED_WITHIN * 2).await;
+            }
+            if guard.close_if_empty(&topic.listeners) {
+                return;
+            }
+        }
+    };
+
+    tokio::select! {
+        // The sender is in `topic`.
+        stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),
+        () = unused => Duration::ZERO,
     }
 }

@@ -15,18 +15,20 @@
 use super::{
     absence::Absence,
     app_consumer::AppConsumer,
-    delivery::Context,
-    desired::{Desired, Failure, Progress, Refusals, Shared, Stage},
+    desired::{Desired, Progress, Shared, Stage},
     discovery::{self, NoList},
     grpc_app::GrpcApp,
     http_app::HttpApp,
+    patterns::Patterns,
+    refusal::{Refusal, check, refused},
     slow_start::{self, SlowStart},
-    subscription::{Key, Subscription, change_grace, is_same, merge, report_left},
-    target::DeliveryTarget,
+    subscription::{
+        Key, Refusals, Subscription, change_grace, is_same, merge, note_refusal, report_left,
+    },
     topic_consumer::TopicConsumer,
 };
 use crate::{
-    AnyBroker, Consumer, Left, SubscribeError, SubscriptionHandle,
+    AnyBroker, Consumer, Left, SubscriptionHandle,
     api::{PubsubComponent, ReservedTopics},
     running::finished,
 };
@@ -71,6 +73,7 @@ pub(crate) struct Reconciler {
     /// The leaving subscriptions whose successors wait for them.
     handovers: BTreeMap<Key, Handover>,
     refusals: Refusals,
+    patterns: Patterns,
     /// Starts another pass while a subscription has failed to open, or waits for its predecessor.
     retry_timer: Option<BoxFuture<'static, ()>>,
 }
@@ -128,13 +131,6 @@ struct Opening<'a> {
     component: Option<&'a Arc<PubsubComponent>>,
 }
 
-/// Why a subscription is not served.
-struct Refusal {
-    problem: Problem,
-    /// Whether it is tried again after [`RETRY_PAUSE`], and its predecessor is served meanwhile.
-    transient: bool,
-}
-
 impl Reconciler {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self {
@@ -146,6 +142,7 @@ impl Reconciler {
             leaving: FuturesUnordered::new(),
             handovers: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            patterns: Patterns::default(),
             retry_timer: None,
         }
     }
@@ -183,6 +180,7 @@ impl Reconciler {
                 () = self.app.found_unreachable.notified() => self.await_return(),
                 listed = finished(&mut self.app.asking) => self.discovered(listed),
                 listed = finished(&mut self.app.asking_again) => self.discovered(listed),
+                () = self.patterns.changed() => {}
                 () = drive(&mut self.leaving) => {}
                 () = any_ended(&self.serving) => self.drop_ended().await,
             }
@@ -228,7 +226,8 @@ impl Reconciler {
             let expects_list = healthy && self.has_to_ask;
             return self.app.listens && !expects_list;
         };
-        let wanted = merge(&desired.declared, programmatic);
+        let asked = merge(&desired.declared, programmatic);
+        let wanted = self.patterns.expand(asked, &desired.components, &self.shared.target);
         self.end_unwanted(&wanted, desired);
 
         if healthy {
@@ -280,8 +279,12 @@ impl Reconciler {
             "the app is unhealthy or paused"
         };
         self.publish_list(&wanted, reason);
-        self.shared.refusals.store(Arc::new(self.refusals.clone()));
-        !failed && !awaits_handover && (held_back || self.app.asking.is_none())
+        let mut refusals = self.refusals.clone();
+        refusals.extend(self.patterns.refusals.clone());
+        self.shared.refusals.store(Arc::new(refusals));
+
+        let is_discovering = self.app.asking.is_some() || self.patterns.is_starting();
+        !failed && !awaits_handover && (held_back || !is_discovering)
     }
 
     /// Tells each broker whose subscriptions are all open, so that it may publish its stored events.
@@ -290,7 +293,7 @@ impl Reconciler {
             return;
         }
         let missing = to_retry.iter().chain(self.handovers.keys());
-        let incomplete = BTreeSet::from_iter(missing.map(|(pubsub, _)| &**pubsub));
+        let incomplete = BTreeSet::from_iter(missing.map(|key| &*key.pubsub));
         for (name, component) in desired.components.of::<PubsubComponent>() {
             if let Some(gate) = component.broker.gate()
                 && !incomplete.contains(name.as_str())
@@ -397,9 +400,8 @@ impl Reconciler {
     fn end_unwanted(&mut self, wanted: &[Arc<Subscription>], desired: &Desired) {
         let wanted: BTreeSet<Key> = wanted.iter().map(|subscription| subscription.key()).collect();
         let is_gone = |key: &Key, _: &mut ActiveSubscription| {
-            let (pubsub, _) = key;
             !wanted.contains(key)
-                || !desired.components.of::<PubsubComponent>().contains_key(&**pubsub)
+                || !desired.components.of::<PubsubComponent>().contains_key(&*key.pubsub)
         };
         let gone: Vec<ActiveSubscription> =
             self.serving.extract_if(.., is_gone).map(|(_, served)| served).collect();
@@ -415,7 +417,7 @@ impl Reconciler {
     /// Removes the subscriptions that ended without being stopped: their group was deleted, or their dispatcher died. The next
     /// pass opens those that are still wanted; the pause prevents a busy loop if they end again at once.
     async fn drop_ended(&mut self) {
-        self.serving.retain(|(pubsub, topic), served| {
+        self.serving.retain(|Key { pubsub, topic, .. }, served| {
             let has_ended = served.handle.ended().now_or_never().is_some();
             if has_ended {
                 tracing::info!(%pubsub, %topic, "a subscription has ended; subscribing again");
@@ -438,8 +440,9 @@ impl Reconciler {
     /// Whether the subscription to `key` on `new` has to wait for the one that it replaces, which is then made to leave.
     fn awaits_handover(&mut self, key: &Key, new: &PubsubComponent) -> bool {
         // A stream is another member of the group, so deliveries overlap in any case.
-        let must_wait = self.serving.get(key).is_some_and(|old| !may_overlap(&old.component, new))
-            && self.shared.streams.listeners(key).is_none();
+        let must_wait =
+            self.serving.get(key).is_some_and(|old| !may_overlap(key, &old.component, new))
+                && self.shared.streams.listeners(key).is_none();
         if must_wait && let Some(old) = self.serving.remove(key) {
             let left = CancellationToken::new();
             let route = Arc::clone(&old.route);
@@ -459,10 +462,9 @@ impl Reconciler {
         component: &Arc<PubsubComponent>,
     ) -> bool {
         let Some(served) = self.serving.get(key) else { return false };
-        let (_, topic) = key;
         *served.subscription == *subscription
             && is_same(&served.component, component)
-            && component.can_subscribe(&self.shared.target.app_id, topic)
+            && component.can_subscribe(&self.shared.target.app_id, &key.topic)
     }
 
     /// Opens the wanted subscriptions that are missing or have changed. Returns those that failed transiently.
@@ -477,7 +479,7 @@ impl Reconciler {
         let mut opening = Vec::new();
         for subscription in wanted {
             let key = subscription.key();
-            let (pubsub, topic) = &key;
+            let Key { pubsub, topic, .. } = &key;
             if let Some(conflict) = ReservedTopics::against_app(&desired.components, pubsub, topic)
             {
                 if let Some(old) = self.serving.remove(&key) {
@@ -515,7 +517,8 @@ impl Reconciler {
                 Ok(served) => {
                     let pubsub = &served.subscription.pubsub;
                     let topic = &served.subscription.topic;
-                    tracing::info!(%pubsub, %topic, "subscribed");
+                    let group = key.consumer_id.as_deref();
+                    tracing::info!(%pubsub, %topic, group, "subscribed");
                     served.component.broker.record_subscription(topic);
                     self.refusals.remove(&key);
                     if let Some(old) = self.serving.insert(key, served) {
@@ -611,16 +614,8 @@ impl Reconciler {
 
     /// Records why a subscription is not served, and logs a new reason once.
     fn refuse(&mut self, key: &Key, problem: &Problem) {
-        let text = problem.to_string();
-
-        // A new reason keeps the time of the first refusal.
-        let first = Failure { since: self.shared.target.world.wall(), cause: String::new() };
-        let failure = self.refusals.entry(key.clone()).or_insert(first);
-        if failure.cause != text {
-            let (pubsub, topic) = key;
-            tracing::error!(%pubsub, %topic, reason = %text, "not subscribed");
-            failure.cause = text;
-        }
+        let now = self.shared.target.world.wall();
+        note_refusal(&mut self.refusals, key, problem.to_string(), now);
     }
 
     fn refuse_all(&mut self, desired: &Desired) {
@@ -648,13 +643,14 @@ impl Reconciler {
         // set only after a complete one is.
         let is_complete = self.is_list_complete();
         self.shared.is_complete.fetch_and(is_complete, Ordering::AcqRel);
-        self.shared.listed.store(Arc::new(listed.collect()));
+        self.shared.listed.store(Arc::new(listed.chain(self.patterns.listed()).collect()));
         self.shared.is_complete.store(is_complete, Ordering::Release);
     }
 
     /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.
     async fn stop_all(&mut self, grace: Duration) {
         self.app = App::default();
+        self.patterns = Patterns::default();
         self.shared.set_discovery_failure(None);
         self.retry_timer = None;
         self.handovers.clear();
@@ -704,9 +700,9 @@ fn is_embedded(component: &PubsubComponent) -> bool {
 
 /// Whether a subscription on `new` may open while the one on `old` has deliveries in flight. The embedded broker keeps the
 /// order among the members of a group itself, and another group must exist at once so that it misses no event.
-fn may_overlap(old: &PubsubComponent, new: &PubsubComponent) -> bool {
-    let is_other_group =
-        old.consumer_group != new.consumer_group || is_embedded(old) != is_embedded(new);
+fn may_overlap(key: &Key, old: &PubsubComponent, new: &PubsubComponent) -> bool {
+    let is_renamed = key.consumer_id.is_none() && old.consumer_group != new.consumer_group;
+    let is_other_group = is_renamed || is_embedded(old) != is_embedded(new);
     is_other_group || (is_embedded(old) && old.max_in_flight != 1)
 }
 
@@ -717,48 +713,6 @@ async fn leave(served: ActiveSubscription, grace: Duration) -> Left {
     let (left, ()) =
         futures_util::join!(served.handle.stop(grace), async move { waiting.cancel() });
     left
-}
-
-/// Validates a subscription before the broker is called.
-fn check(
-    subscription: &Subscription,
-    component: Option<Arc<PubsubComponent>>,
-    target: DeliveryTarget,
-    channel: &AppChannel,
-) -> Result<(Arc<PubsubComponent>, Context), Problem> {
-    let pubsub = &subscription.pubsub;
-    let topic = &subscription.topic;
-    let Some(component) = component else {
-        let message = format!("there is no broker named {pubsub}");
-        let problem = Problem::new("PUBSUB_MISSING", Kind::NotConfigured, message);
-        return Err(problem.advise("add a component of that name, or scope it to this app"));
-    };
-    if let Some(reason) = subscription.refused_pattern() {
-        return Err(Problem::new("TOPIC_PATTERN", Kind::Invalid, reason));
-    }
-
-    let app_id = &target.app_id;
-    if !component.can_subscribe(app_id, topic) {
-        let message = format!(
-            "the app {app_id} may not subscribe to the topic {topic} of {pubsub}{}",
-            component.protected_by(topic)
-        );
-        let problem = Problem::new("PUBSUB_FORBIDDEN", Kind::Forbidden, message);
-        return Err(problem
-            .advise("see subscriptionScopes, allowedTopics and protectedTopics of the component"));
-    }
-
-    let is_http = !channel.target().protocol.is_grpc();
-    let context = Context::new(target, &component, subscription, is_http);
-    let context = context
-        .map_err(|error| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, error.to_string()))?;
-    Ok((component, context))
-}
-
-fn refused(error: &SubscribeError) -> Refusal {
-    let transient = !matches!(error, SubscribeError::Name(_) | SubscribeError::DeadLetterLoop(_));
-    let kind = if transient { Kind::Unavailable } else { Kind::Invalid };
-    Refusal { problem: Problem::new("SUBSCRIBE", kind, error.to_string()), transient }
 }
 
 /// Waits for the next change of health; pending forever if health is not watched.

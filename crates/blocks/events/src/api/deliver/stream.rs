@@ -17,8 +17,10 @@
 //! [`interruptions`](super::interruptions).
 
 use super::{
-    listeners::REOPENED_WITHIN,
-    open_streams::{ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard},
+    open_streams::{
+        ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, until_ended,
+    },
+    pattern_stream,
     standby::Standby,
     stream_ends::{Events, Verdicts},
     subscription::{Key, Kind, Subscription, change_grace, report_left},
@@ -55,19 +57,18 @@ pub(super) async fn begin_stream(
     if opening.topic.is_empty() {
         return Err(StreamRefused::NoTopic);
     }
-    if !component.can_subscribe(&target.app_id, &opening.topic) {
-        let app_id = Arc::clone(&target.app_id);
-        let pubsub = Arc::clone(&component.name);
-        return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
-    }
 
-    let subscription = Subscription {
+    let asked = Subscription {
         metadata: opening.metadata,
         dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
         ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
     };
-    if let Some(reason) = subscription.refused_pattern() {
-        return Err(StreamRefused::Invalid(reason));
+    let subscription = asked.for_component(&component);
+    // The scopes apply to each topic of a pattern, once it is found.
+    if !subscription.is_pattern() && !component.can_subscribe(&target.app_id, &opening.topic) {
+        let app_id = Arc::clone(&target.app_id);
+        let pubsub = Arc::clone(&component.name);
+        return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
     }
 
     let spawn = |guard, topic| {
@@ -91,12 +92,15 @@ async fn serve_once_released(guard: TopicGuard, topic: Arc<StreamTopic>, target:
             _ = until_ended(&guard, &topic, None) => return topic.listeners.end(),
         }
     }
-    serve(guard, topic, target).await;
+    match topic.pattern.clone() {
+        Some(pattern) => Box::pin(pattern_stream::serve(guard, topic, target, pattern)).await,
+        None => serve(guard, topic, target).await,
+    }
 }
 
 /// Supplies the streams of `topic` with events until they have ended, through the route's subscription or their own.
 async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarget) {
-    let key = topic.subscription.key();
+    let key = topic.key.clone();
     let streams = Arc::clone(&guard.streams);
     let mut routes = streams.routes.subscribe();
     let listeners = &topic.listeners;
@@ -133,8 +137,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         let subscribed = tokio::select! {
             biased;
             _ = until_ended(&guard, &topic, None) => {
-                let why = if streams.is_closed() { StreamRefused::Stopping } else { StreamRefused::Changed };
-                topic.opened.send_replace(Some(Err(why)));
+                topic.opened.send_replace(Some(Err(streams.why_not_opened())));
                 break;
             }
             // The reload may have corrected an address that hangs.
@@ -147,7 +150,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
             Err(error) if topic.outlasts(&error) => {
                 topic.opened.send_replace(Some(Ok(())));
                 if !std::mem::replace(&mut is_waiting, true) {
-                    tracing::warn!(pubsub = %key.0, topic = %key.1, %error, "a stream waits for its subscription");
+                    tracing::warn!(pubsub = %key.pubsub, topic = %key.topic, %error, "a stream waits for its subscription");
                 }
                 // Whether the streams have ended meanwhile is seen at the next attempt.
                 target.world.sleep(RESUBSCRIBE_PAUSE).await;
@@ -187,7 +190,7 @@ async fn share_route(
     world: &dyn World,
 ) -> ControlFlow<()> {
     let mut routes = guard.streams.routes.subscribe();
-    let key = topic.subscription.key();
+    let key = topic.key.clone();
     topic.opened.send_replace(Some(Ok(())));
     tokio::select! {
         () = until_unrouted(&mut routes, &key) => ControlFlow::Continue(()),
@@ -222,32 +225,5 @@ async fn until_replaced(
         biased;
         () = until_routed(routes, key) => {}
         Ok(()) = components.changed() => {}
-    }
-}
-
-/// Waits until the streams are to end, and returns their grace period. With a clock to `linger` by, the topic outlasts its last
-/// stream for longer than events wait for the next.
-async fn until_ended(
-    guard: &TopicGuard,
-    topic: &StreamTopic,
-    linger: Option<&dyn World>,
-) -> Duration {
-    let mut stop = topic.stop.subscribe();
-    let unused = async {
-        loop {
-            topic.listeners.empty().await;
-            if let Some(world) = linger {
-                world.sleep(REOPENED_WITHIN * 2).await;
-            }
-            if guard.close_if_empty(&topic.listeners) {
-                return;
-            }
-        }
-    };
-
-    tokio::select! {
-        // The sender is in `topic`.
-        stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),
-        () = unused => Duration::ZERO,
     }
 }

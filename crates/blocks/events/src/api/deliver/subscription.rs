@@ -1,7 +1,7 @@
 //! The definition of a subscription (broker, topic, routes), how duplicates are merged, and its retry defaults.
 //!
 //! Subscriptions have three sources and one form: resource files ([`Subscription::declared`]), the app's response
-//! (`discovery`), and streams that the app opens. Two subscriptions to the same broker and topic are merged:
+//! (`discovery`), and streams that the app opens. Two subscriptions to the same broker and topic, with the same `consumerID` or none, are merged:
 //!
 //! | wanted by | against | wins |
 //! |---|---|---|
@@ -25,12 +25,13 @@
 //! second and save a message that met a restart or a lock; a policy with `maxRetries: 0` turns them off.
 
 use crate::{
-    AnyBroker, Batch, SubscribeOptions, api::PubsubComponent, dead_letter::Cause, log_scope,
-    subscription::Left,
+    AnyBroker, Batch, IllegalName, SubscribeOptions, api::PubsubComponent, dead_letter::Cause,
+    log_scope, names::check_name, subscription::Left,
 };
+use outrigger_kernel::Wall;
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_resilience::{Backoff, Matching, Retry};
-use outrigger_resources as resources;
+use outrigger_resources::{self as resources, InvalidTopicPattern, TopicPattern};
 use outrigger_server::names;
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -46,6 +47,11 @@ pub(crate) const BULK_WAIT: Duration = Duration::from_secs(1);
 pub(crate) const BULK_MESSAGES_MAX: u32 = 10_000;
 /// The longest time that a bulk delivery may wait to fill.
 pub(crate) const BULK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The metadata entry that names a subscription's consumer group.
+const CONSUMER_ID: &str = "consumerID";
+/// The metadata entry with which the metadata API shows the pattern that has found a topic.
+const TOPIC_PATTERN: &str = "topicPattern";
 
 /// Retries before a message without a policy is dead-lettered.
 const RETRIES: u32 = 3;
@@ -80,8 +86,10 @@ pub(crate) struct Rule {
 pub(crate) struct Subscription {
     /// The broker component's name.
     pub(crate) pubsub: Arc<str>,
-    /// The topic.
+    /// The topic, or a pattern.
     pub(crate) topic: Arc<str>,
+    /// The pattern that has found the topic.
+    pub(crate) found_by: Option<Arc<str>>,
     /// Routing rules; the first match wins.
     pub(crate) rules: Vec<Rule>,
     /// The path if no rule matches; with `None` such events are not delivered.
@@ -102,6 +110,7 @@ impl Subscription {
         Self {
             pubsub: pubsub.into(),
             topic: topic.into(),
+            found_by: None,
             rules: Vec::new(),
             default: Some(path.to_owned()),
             metadata: BTreeMap::new(),
@@ -120,6 +129,7 @@ impl Subscription {
         Self {
             pubsub: resource.pubsub_name.as_str().into(),
             topic: resource.topic.as_str().into(),
+            found_by: None,
             rules: resource.routes.rules.iter().map(rule).collect(),
             default: resource.routes.default.clone(),
             metadata: resource.metadata.clone(),
@@ -142,24 +152,73 @@ impl Subscription {
         })
     }
 
-    /// Its broker and topic.
+    /// What tells it from the app's other subscriptions.
     pub(crate) fn key(&self) -> Key {
-        (Arc::clone(&self.pubsub), Arc::clone(&self.topic))
+        Key {
+            pubsub: Arc::clone(&self.pubsub),
+            topic: Arc::clone(&self.topic),
+            consumer_id: self.consumer_id().map(Arc::from),
+        }
     }
 
-    /// The reason for refusing its topic, if that is a wildcard pattern as some brokers have them.
-    pub(crate) fn refused_pattern(&self) -> Option<String> {
-        outrigger_resources::is_topic_pattern(&self.topic).then(|| {
-            format!(
-                "the topic {} is a pattern, and patterns are not served: subscribe to each topic",
-                self.topic
-            )
-        })
+    fn consumer_id(&self) -> Option<&str> {
+        resources::consumer_id(&self.metadata).unwrap_or_default()
+    }
+
+    /// The consumer group that it reads as.
+    pub(crate) fn group<'a>(&'a self, component: &'a PubsubComponent) -> &'a str {
+        self.consumer_id().unwrap_or(&component.consumer_group)
+    }
+
+    /// Whether its topic is a pattern.
+    pub(crate) fn is_pattern(&self) -> bool {
+        resources::is_topic_pattern(&self.topic)
+    }
+
+    /// Its topic as a pattern. The names are checked as a broker would check them for each topic.
+    pub(crate) fn checked_pattern(
+        &self,
+        component: &PubsubComponent,
+    ) -> Result<TopicPattern, UnusablePattern> {
+        check_name("topic", &self.topic)?;
+        check_name("group", self.group(component))?;
+        TopicPattern::parse(&self.topic)
+            .map_err(|error| UnusablePattern::Syntax(Arc::clone(&self.topic), error))
+    }
+
+    /// The same subscription, with a `consumerID` exactly if it reads as another group than that of `component`. Two subscriptions
+    /// to a topic then have the same key if the broker would take them for one.
+    pub(crate) fn for_component(&self, component: &PubsubComponent) -> Self {
+        let own_group = component.consumer_group.as_str();
+        let group = match self.consumer_id() {
+            Some(named) => named.to_owned(),
+            // In the component's group, it would take events away from the subscriptions by name.
+            None if self.is_pattern() => format!("{own_group}--{}", self.topic),
+            None => return self.clone(),
+        };
+        let is_own_group = match &component.broker {
+            AnyBroker::Embedded(_) => group == own_group,
+            AnyBroker::External(external) => {
+                external.broker.group(&group) == external.broker.group(own_group)
+            }
+        };
+
+        let mut metadata = self.metadata.clone();
+        metadata.retain(|name, _| !name.eq_ignore_ascii_case(CONSUMER_ID));
+        if !is_own_group {
+            metadata.insert(CONSUMER_ID.to_owned(), group);
+        }
+        Self { metadata, ..self.clone() }
+    }
+
+    /// The subscription to one `topic` of this pattern.
+    pub(crate) fn for_topic(&self, topic: &str) -> Self {
+        Self { topic: topic.into(), found_by: Some(Arc::clone(&self.topic)), ..self.clone() }
     }
 
     /// The options with which to subscribe at the broker of `component`.
     pub(crate) fn options(&self, component: &PubsubComponent) -> SubscribeOptions {
-        let group = component.consumer_group.clone();
+        let group = self.group(component);
         let max_in_flight = match self.bulk {
             // With room for two, one bulk that hangs does not stop all other keys.
             Some(bulk) if component.max_in_flight == 0 => {
@@ -196,6 +255,9 @@ impl Subscription {
         };
         let mut metadata = self.metadata.clone();
         metadata.extend(not_served.map(|why| (names::NOT_SERVED.to_owned(), why.to_owned())));
+        if let Some(pattern) = &self.found_by {
+            metadata.insert(TOPIC_PATTERN.to_owned(), pattern.to_string());
+        }
         pb::PubsubSubscription {
             pubsub_name: self.pubsub.to_string(),
             topic: self.topic.to_string(),
@@ -205,6 +267,15 @@ impl Subscription {
             r#type: kind.into(),
         }
     }
+}
+
+/// Why a subscription to a pattern cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnusablePattern {
+    #[error(transparent)]
+    Name(#[from] IllegalName),
+    #[error("{0} {1}")]
+    Syntax(Arc<str>, InvalidTopicPattern),
 }
 
 /// The in-flight limit of each subscription.
@@ -265,10 +336,39 @@ pub(crate) fn batch(max_messages: u32, max_wait: Duration) -> Batch {
     }
 }
 
-/// Identifies a subscription: broker and topic.
-pub(crate) type Key = (Arc<str>, Arc<str>);
+/// Identifies a subscription.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Key {
+    pub(crate) pubsub: Arc<str>,
+    pub(crate) topic: Arc<str>,
+    /// `None` for the group of the component.
+    pub(crate) consumer_id: Option<Arc<str>>,
+}
 
-/// Merges the subscriptions `declared` in resource files with the `programmatic` ones of the app: one per topic, those
+/// Since when and why something does not work.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    pub(crate) since: Wall,
+    pub(crate) cause: String,
+}
+
+/// The subscriptions that are refused.
+pub(crate) type Refusals = BTreeMap<Key, Failure>;
+
+/// Records why the subscription `key` is not served, and logs a new reason once.
+pub(super) fn note_refusal(refusals: &mut Refusals, key: &Key, reason: String, now: Wall) {
+    // A new reason keeps the time of the first refusal.
+    let first = Failure { since: now, cause: String::new() };
+    let failure = refusals.entry(key.clone()).or_insert(first);
+    if failure.cause != reason {
+        let Key { pubsub, topic, consumer_id } = key;
+        let group = consumer_id.as_deref();
+        tracing::error!(target: log_scope::RECONCILER, %pubsub, %topic, group, %reason, "not subscribed");
+        failure.cause = reason;
+    }
+}
+
+/// Merges the subscriptions `declared` in resource files with the `programmatic` ones of the app: one per key, those
 /// of the files first, as the reference implementation lists them.
 pub(crate) fn merge(
     declared: &[Arc<Subscription>],
@@ -296,10 +396,13 @@ pub(crate) fn warn_of_duplicates<'a>(
 ) {
     let mut seen = HashSet::new();
     for subscription in subscriptions {
+        let pubsub = &subscription.pubsub;
+        let topic = &subscription.topic;
         if !seen.insert(subscription.key()) {
-            let pubsub = &subscription.pubsub;
-            let topic = &subscription.topic;
-            tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used");
+            tracing::warn!(%pubsub, %topic, "there are two subscriptions to this topic; {used} is used. To use both, give each its own consumerID");
+        }
+        if let Err(placeholder) = resources::consumer_id(&subscription.metadata) {
+            tracing::warn!(%pubsub, %topic, "the consumerID {placeholder} is ignored: placeholders work only in components");
         }
     }
 }
@@ -362,22 +465,21 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_patterns_are_refused() {
-        for (topic, refused) in [
-            ("orders", false),
-            ("orders/eu.v1", false),
-            ("c#", false),
-            ("a+b", false),
-            ("orders*", true),
-            ("orders/*", true),
-            ("orders.*.paid", true),
-            ("orders/+/paid", true),
-            ("orders/#", true),
-            ("orders.>", true),
-        ] {
-            let one = wanted(Kind::Streaming, topic, "/");
-            assert_eq!(one.refused_pattern().is_some(), refused, "{topic}");
-        }
+    fn subscriptions_with_their_own_consumer_ids_are_not_merged() {
+        let handler = |name: &str, value: &str| {
+            let mut one = Subscription::new(Kind::Programmatic, "broker", "t", value);
+            one.metadata.insert(name.to_owned(), value.to_owned());
+            Arc::new(one)
+        };
+        let programmatic = [
+            handler("consumerID", "invoice"),
+            handler("consumerId", "mail"),
+            handler("consumerID", ""),
+            handler("consumerID", "{uuid}"),
+        ];
+        let merged = merge(&[], &programmatic);
+        let paths: Vec<_> = merged.iter().filter_map(|one| one.default.as_deref()).collect();
+        assert_eq!(paths, ["invoice", "mail", "{uuid}"]);
     }
 
     #[test]

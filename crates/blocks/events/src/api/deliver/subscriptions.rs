@@ -4,12 +4,12 @@
 //! overwrite each other, so a burst of reloads is one change, and no caller waits for the app.
 
 use super::{
-    desired::{Desired, Failure, Progress, Refusals, Shared, Stage},
+    desired::{Desired, Progress, Shared, Stage},
     open_streams::StreamRefused,
     reconciler::Reconciler,
     stream::{StreamOpening, begin_stream},
     stream_ends::{Events, Verdicts},
-    subscription::{Subscription, warn_of_duplicates},
+    subscription::{Failure, Refusals, Subscription, warn_of_duplicates},
     target::DeliveryTarget,
 };
 use crate::api::{PubsubComponent, readers::Store};
@@ -210,8 +210,10 @@ impl Subscriptions {
         self.shared.streams.is_closed()
     }
 
-    pub(crate) fn refusals(&self) -> Arc<Refusals> {
-        self.shared.refusals.load_full()
+    pub(crate) fn refusals(&self) -> Refusals {
+        let mut refusals = Refusals::clone(&self.shared.refusals.load());
+        refusals.extend(self.shared.streams.refusals());
+        refusals
     }
 
     pub(crate) fn discovery_failure(&self) -> Option<Arc<Failure>> {

@@ -27,11 +27,11 @@ pub(super) struct TopicConsumer {
 
 impl Consumer for TopicConsumer {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        if self.target.schemas_for(&self.key.1, &batch).is_none() {
+        if self.target.schemas_for(&self.key.topic, &batch).is_none() {
             return self.forward(batch);
         }
         Box::pin(async move {
-            let failure = self.target.upcast(&self.key.1, &mut batch).await;
+            let failure = self.target.upcast(&self.key.topic, &mut batch).await;
             deliver_until(batch, failure, |batch| self.forward(batch)).await
         })
     }
@@ -41,7 +41,7 @@ impl Consumer for TopicConsumer {
     }
 
     fn record_expired(&self, data: &Bytes) -> bool {
-        let topic = (&*self.key.0, &*self.key.1);
+        let topic = (&*self.key.pubsub, &*self.key.topic);
         observed::undelivered(&self.target.metrics, topic, data, EXPIRED);
         true
     }
@@ -53,7 +53,7 @@ impl TopicConsumer {
         let open = batch
             .first()
             .filter(|delivery| delivery.attempt <= 1)
-            .and_then(|_| self.target.metrics.begin_delivery(&self.key.1));
+            .and_then(|_| self.target.metrics.begin_delivery(&self.key.topic));
         let verdicts = match &self.route {
             Some(route) if !self.streams.ever_opened.load(Ordering::Acquire) => {
                 route.deliver(batch)

@@ -10,6 +10,7 @@ mod http;
 mod http_server;
 mod in_flight;
 mod opening;
+mod patterns;
 mod serving;
 mod streams;
 mod verdicts;

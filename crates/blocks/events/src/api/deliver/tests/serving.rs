@@ -28,7 +28,7 @@ fn listed(list: &[pb::PubsubSubscription]) -> Vec<(String, String, &'static str)
 }
 
 /// Topics that are not served, and why.
-fn not_served(subscriptions: &super::Subscriptions) -> Vec<(String, String)> {
+pub(super) fn not_served(subscriptions: &super::Subscriptions) -> Vec<(String, String)> {
     let list = subscriptions.list().into_iter();
     list.filter_map(|one| Some((one.topic, one.metadata.get("notServed")?.clone()))).collect()
 }
@@ -170,7 +170,7 @@ async fn forbidden_and_invalid_subscriptions_do_not_affect_others() {
             {"pubsubname":"broker","topic":"space","route":"/a b"},
             {"pubsubname":"broker","topic":"nowhere"},
             {"pubsubname":"broker","topic":"loop","route":"/l","deadLetterTopic":"loop"},
-            {"pubsubname":"broker","topic":"orders/*","route":"/o"},
+            {"pubsubname":"broker","topic":"orders/#/paid","route":"/o"},
             {"pubsubname":"broker","topic":"good","route":"/overruled"},
             {"pubsubname":"broker","topic":"good","route":"/g"}]"#,
         ),
@@ -185,7 +185,7 @@ async fn forbidden_and_invalid_subscriptions_do_not_affect_others() {
 
     let refused = not_served(&subscriptions);
     let topics: Vec<&str> = refused.iter().map(|(topic, _)| topic.as_str()).collect();
-    assert_eq!(topics, ["secret", "t", "bad", "space", "nowhere", "loop", "orders/*"]);
+    assert_eq!(topics, ["secret", "t", "bad", "space", "nowhere", "loop", "orders/#/paid"]);
     assert!(refused[6].1.contains("pattern"), "{refused:?}");
 }
 

@@ -15,11 +15,11 @@ use outrigger_calls::AppProtocol;
 use outrigger_proto::runtime::v1 as pb;
 use std::{sync::Arc, time::Duration};
 
-fn opening(topic: &str) -> StreamOpening {
+pub(super) fn opening(topic: &str) -> StreamOpening {
     StreamOpening { topic: topic.to_owned(), ..StreamOpening::default() }
 }
 
-async fn open(
+pub(super) async fn open(
     fixture: &Fixture,
     subscriptions: &Subscriptions,
     opening: StreamOpening,
@@ -28,7 +28,7 @@ async fn open(
     fixture.soon(opened).await.unwrap()
 }
 
-async fn next(fixture: &Fixture, events: &mut Events) -> pb::TopicEventRequest {
+pub(super) async fn next(fixture: &Fixture, events: &mut Events) -> pb::TopicEventRequest {
     prost::Message::decode(fixture.soon(events.next()).await.unwrap()).unwrap()
 }
 
@@ -344,7 +344,7 @@ async fn refusals() {
     };
     assert_eq!(refuse(opening("")).await, StreamRefused::NoTopic);
     assert!(matches!(refuse(opening("secret")).await, StreamRefused::Forbidden { .. }));
-    assert!(matches!(refuse(opening("orders/#")).await, StreamRefused::Invalid(_)));
+    assert!(matches!(refuse(opening("orders/#/paid")).await, StreamRefused::Invalid(_)));
 
     let loops = StreamOpening { dead_letter_topic: Some("orders".to_owned()), ..opening("orders") };
     assert!(matches!(refuse(loops).await, StreamRefused::Broker(_)));
