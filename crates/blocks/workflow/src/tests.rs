@@ -24,6 +24,7 @@ mod restored;
 mod scripted;
 mod search;
 mod signals;
+mod stall_reasons;
 mod stuck;
 mod versions;
 

@@ -8,10 +8,10 @@ use super::{
 use crate::{
     events::activity_of,
     record::{Instance, Offer, TURN},
-    turn::{self, Turn},
+    turn::{self, Turn, refusal},
 };
 use outrigger_keyspace::StoreFault;
-use outrigger_proto::workflows::{ExecutionStalledEvent, StalledReason};
+use outrigger_proto::workflows::ExecutionStalledEvent;
 
 impl Runner {
     /// Declines the turn, with the reason for which it would stall. Returns `false` if nobody knows the workflow.
@@ -22,14 +22,7 @@ impl Runner {
         let Some(mut record) = self.record().cloned() else { return Ok(true) };
         let mut offer = record.withdraw(TURN).unwrap_or(Offer { number: TURN, ..Offer::default() });
         let is_last = self.hub.ownership.decline(&mut offer).await?;
-        // A process that has the function knows better what is wrong with it than one that lacks it.
-        let lacks_code =
-            |stall: &ExecutionStalledEvent| stall.reason() == StalledReason::VersionNotAvailable;
-        offer.stall = if record.is_function && stall.as_ref().is_some_and(lacks_code) {
-            offer.stall.or(stall)
-        } else {
-            stall.or(offer.stall)
-        };
+        offer.stall = offer.stall.into_iter().chain(stall).reduce(refusal::more_informative);
         let stall = if is_last { offer.stall.clone() } else { None };
         if is_last && stall.is_none() {
             return Ok(false);

@@ -94,12 +94,11 @@ pub(super) async fn ask_each(
 
         outcome = match (refusal, outcome) {
             (None, _) => return Ok(Outcome::Response(responder, response)),
-            // A worker that has the code knows better what is wrong with it.
-            (
-                Some(Refusal::Unknown | Refusal::Stall(StalledReason::VersionNotAvailable, _)),
-                stalled @ Outcome::Stalled(..),
-            ) => stalled,
+            (Some(Refusal::Stall(reason, why)), Outcome::Stalled(earlier)) => {
+                Outcome::Stalled(refusal::more_informative(earlier, stalled(reason, why)))
+            }
             (Some(Refusal::Stall(reason, why)), _) => Outcome::Stalled(stalled(reason, why)),
+            (Some(Refusal::Unknown), stalled @ Outcome::Stalled(..)) => stalled,
             (Some(Refusal::Unknown), _) => Outcome::Unknown(response),
         };
         if Bug::AskOneWorker.is_planted() {

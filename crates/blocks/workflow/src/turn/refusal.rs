@@ -9,6 +9,9 @@ use outrigger_proto::workflows::{
     self as pb, StalledReason, TaskFailureDetails, workflow_action::WorkflowActionType,
 };
 
+/// Begins the reason of a stall for which the worker does not know the workflow. The protocol has no code for that.
+const UNKNOWN_WORKFLOW: &str = "Workflow not available: ";
+
 /// Why a worker cannot run a turn.
 pub(crate) enum Refusal {
     /// If no worker can, the instance stalls with this reason.
@@ -68,8 +71,37 @@ pub(crate) fn of_unknown(record: &Instance) -> Refusal {
         return Refusal::Unknown;
     }
     // The name of a workflow that has begun is no mistake: its code is missing.
-    let why = format!("Workflow not available: {}", record.name);
+    let why = format!("{UNKNOWN_WORKFLOW}{}", record.name);
     Refusal::Stall(StalledReason::VersionNotAvailable, why)
+}
+
+/// How much of an instance's code a worker has, from least to most.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Knowledge {
+    Nothing,
+    OtherVersions,
+    Code,
+}
+
+impl Knowledge {
+    fn behind(stall: &pb::ExecutionStalledEvent) -> Self {
+        if stall.reason() != StalledReason::VersionNotAvailable {
+            Self::Code
+        } else if stall.description().starts_with(UNKNOWN_WORKFLOW) {
+            Self::Nothing
+        } else {
+            Self::OtherVersions
+        }
+    }
+}
+
+/// The stall to report when two workers or processes refuse a turn. The one that has more of the code knows better what
+/// is wrong with it. Between equals, the later one counts.
+pub(crate) fn more_informative(
+    earlier: pb::ExecutionStalledEvent,
+    later: pb::ExecutionStalledEvent,
+) -> pb::ExecutionStalledEvent {
+    if Knowledge::behind(&earlier) > Knowledge::behind(&later) { earlier } else { later }
 }
 
 fn divergence(message: &str) -> String {
