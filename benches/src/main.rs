@@ -48,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 57] = [
+const MEASURES: [(&str, Measure); 59] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -70,6 +70,7 @@ const MEASURES: [(&str, Measure); 57] = [
     ("companion", measure::connectors::companion::run),
     ("invoke", measure::invoke::run),
     ("gateway", measure::gateway::run),
+    ("tcp", measure::tcp::run),
     ("slow-readers", measure::slow_readers::run),
     ("actors", measure::actors::run),
     ("hosts", measure::invoke::between_runtimes),

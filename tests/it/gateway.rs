@@ -6,6 +6,7 @@ mod edge;
 mod guards;
 mod logins;
 mod passing;
+mod tcp;
 
 use crate::commands::{run, stdout_of};
 use anyhow::Result;

@@ -21,6 +21,7 @@ spec:
   listeners:
     - {name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}
     - {name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: site}]}}
+    - {name: raw, port: 7000, protocol: TCP, allowedRoutes: {namespaces: {from: All}}}
 ";
 
 struct Scene {
@@ -53,6 +54,7 @@ fn a_gateway_serves_apps_and_services_and_follows_its_resources() -> Result<()> 
     assert_eq!(gateway["status"]["addresses"][0]["value"], scene.web.address.ip().to_string());
 
     scene.backends()?;
+    scene.tcp()?;
     scene.issue("the first certificate")?;
     let certificate = scene.issue("a renewed certificate")?;
     scene.policies(&certificate)?;
@@ -153,6 +155,22 @@ impl Scene {
         edge.apply(self.route("all", "/", "orders-dapr"))?;
         let seen = self.expect("a route to an app", "/", "", 200)?.json();
         assert_eq!(seen["headers"]["dapr-caller-app-id"], NAME);
+        Ok(())
+    }
+
+    fn tcp(&self) -> Result<()> {
+        let spec = json!({
+            "parentRefs": [{"name": "main", "namespace": self.edge.name}],
+            "rules": [{"backendRefs": [{"name": "plain", "port": 80}]}],
+        });
+        self.shop.apply(object("gateway.networking.k8s.io/v1alpha2", "TCPRoute", "raw", &spec))?;
+        self.shop.wait("tcproute/raw", |route| {
+            has(&route["status"]["parents"][0], "Accepted", "Accepted")
+        })?;
+
+        let raw = self.edge.service(NAME, 7000)?;
+        let seen = timed("a TCPRoute", || raw.send("GET", "/", &[], b""))?.json();
+        assert!(seen["headers"].is_object() && seen["headers"]["x-forwarded-for"].is_null());
         Ok(())
     }
 

@@ -3,9 +3,10 @@
 
 use crate::{checked, clients, components, go::Build, shell, tools};
 use anyhow::{Context, Result};
-use std::{ffi::OsStr, fs, process::Command};
+use std::{ffi::OsStr, fs, path::Path, process::Command};
 
 const PAGE: &str = "benches/results.md";
+const NGINX_STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 const OPENING: &str = "<!-- results -->\n";
 const CLOSING: &str = "<!-- /results -->";
 
@@ -38,7 +39,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         ("nginx", "nginx"),
         ("haproxy", "haproxy"),
     ];
-    tools::debian(&tools::absent(&needed))?;
+    let mut missing = tools::absent(&needed);
+    if !Path::new(NGINX_STREAM_MODULE).exists() {
+        missing.push("libnginx-mod-stream");
+    }
+    tools::debian(&missing)?;
     shell::run(&mut build())?;
 
     let (flags, names): (Vec<String>, Vec<String>) =

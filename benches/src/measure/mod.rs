@@ -46,6 +46,7 @@ pub(crate) mod soak;
 pub(crate) mod spread;
 pub(crate) mod start;
 pub(crate) mod tail;
+pub(crate) mod tcp;
 pub(crate) mod tenants;
 pub(crate) mod testkit;
 pub(crate) mod watchdog;

@@ -55,7 +55,7 @@ pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Result<T>) -> Resu
     }
 }
 
-/// The folder with the definitions of Gateway API's standard channel.
+/// The folder with the definitions of Gateway API's standard channel, and those of `TCPRoute` and `TLSRoute`.
 pub(crate) fn gateway_api_definitions() -> PathBuf {
     tools::root().join(".tools/gateway-api")
 }

@@ -56,7 +56,9 @@ pub(crate) fn install() -> Result<Vec<PathBuf>> {
 /// The definitions of Gateway API, from its Go module. Tests in the cluster's network cannot fetch them.
 fn gateway_api() -> Result<()> {
     const TOOL: &str = "gateway-api";
-    if installed(TOOL, GATEWAY_API) {
+    const EXPERIMENTAL: [&str; 2] = ["tcproutes", "tlsroutes"];
+    let pins = format!("{GATEWAY_API} {}", EXPERIMENTAL.join(" "));
+    if installed(TOOL, &pins) {
         return Ok(());
     }
 
@@ -70,7 +72,11 @@ fn gateway_api() -> Result<()> {
         let definition = definition?;
         fs::write(home.join(definition.file_name()), fs::read(definition.path())?)?;
     }
-    record(TOOL, GATEWAY_API)
+    for plural in EXPERIMENTAL {
+        let file = format!("gateway.networking.k8s.io_{plural}.yaml");
+        fs::write(home.join(&file), fs::read(source.join("config/crd/experimental").join(&file))?)?;
+    }
+    record(TOOL, &pins)
 }
 
 /// Debian's packages are only unpacked, since installing them would start containerd on this machine.
