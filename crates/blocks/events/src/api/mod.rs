@@ -1,5 +1,6 @@
 //! Pub/sub API over HTTP and gRPC: publishing events, and delivering them to the app's subscriptions.
 
+mod admission;
 pub mod asyncapi;
 pub(crate) mod codes;
 mod component;
@@ -9,6 +10,7 @@ mod deliver;
 mod event_types;
 pub(crate) mod external_problems;
 pub mod factory;
+mod full_topic;
 mod grpc;
 pub mod http;
 mod keyed;
@@ -27,7 +29,6 @@ mod reserved;
 mod reserved_readers;
 mod schema_check;
 pub(crate) mod subscriber_wait;
-mod topic_limits;
 pub mod topics;
 mod upcast;
 
@@ -37,6 +38,7 @@ pub use component::{
 pub use deliver::attach;
 pub use deliver::{DeliveryTarget, HandledBy, Subscriptions, in_process, retry_policy};
 pub use event_types::EventTypes;
+pub use full_topic::is_topic_full;
 pub use leftovers::adopts_embedded_broker;
 pub(crate) use operation::has_date;
 pub use operation::{Topic, key_of};
@@ -44,7 +46,6 @@ pub use problems::overdue;
 pub(crate) use pull::Pullers;
 pub use reserved::{GroupConflict, ReservedTopics};
 pub use subscriber_wait::awaits_subscribers;
-pub use topic_limits::is_topic_full;
 pub use upcast::upcast_all;
 
 use crate::AppVersion;

@@ -5,6 +5,7 @@ use super::{
     EventTypes, codes,
     component::PubsubComponent,
     correlation,
+    full_topic::{self, is_topic_full},
     metadata::{
         MetadataError, delivery_time, expiry, find_entry, is_empty, is_raw, is_urgent, key,
         lifetime, metadata_of,
@@ -529,8 +530,8 @@ impl<'a> Topic<'a> {
     fn observe(&self, types: &EventTypes, trace: &Trace, took: Duration, failure: Option<&Fault>) {
         let topic = (&*self.component.name, &*self.name);
         let outcome = Outcome::of(failure);
-        if let Some(fault) = failure {
-            self.count_if_full(fault);
+        if failure.is_some_and(is_topic_full) {
+            metrics::topic_full(&self.host.metrics, &self.component.name, &self.name);
         }
         for (operation, count) in types.counts() {
             self.host.metrics.observe(&Observation {
@@ -737,7 +738,7 @@ impl<'a> Topic<'a> {
             PublishError::Full(_) => {
                 fault.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
             }
-            PublishError::TopicFull(why) => self.full(why),
+            PublishError::TopicFull(why) => full_topic::fault(&self.component.name, &self.name, why),
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
