@@ -55,6 +55,7 @@ mod sockets;
 mod storage;
 mod streams;
 mod testkit;
+mod topic_limits;
 mod torture;
 mod whole;
 mod wire_fuzz;

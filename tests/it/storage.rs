@@ -3,9 +3,9 @@
 use anyhow::{Result, ensure};
 use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
-    sys::signal::Signal,
+    sys::{signal::Signal, statvfs::statvfs},
 };
-use outrigger_tests::{Folder, Node, Start, eventually, skip, tools, wait};
+use outrigger_tests::{App, cluster::{Member, addresses, formed, listed}, Folder, Node, Start, eventually, skip, tools, wait};
 use serde_json::json;
 use std::path::Path;
 
@@ -14,16 +14,8 @@ struct Small(Folder);
 
 impl Small {
     fn new(size: &str) -> Result<Self> {
-        ensure!(tools::is_root(), "{}mounting needs root\n", skip::MARK);
         let folder = Folder::new("small")?;
-        let options = format!("size={size}");
-        mount(
-            Some("tmpfs"),
-            folder.path(),
-            Some("tmpfs"),
-            MsFlags::empty(),
-            Some(options.as_str()),
-        )?;
+        mount_small(folder.path(), size)?;
         Ok(Self(folder))
     }
 
@@ -41,6 +33,21 @@ impl Drop for Small {
     fn drop(&mut self) {
         umount2(self.path(), MntFlags::MNT_DETACH).ok();
     }
+}
+
+/// The same in a folder that something else owns.
+struct Mounted<'a>(&'a Path);
+
+impl Drop for Mounted<'_> {
+    fn drop(&mut self) {
+        umount2(self.0, MntFlags::MNT_DETACH).ok();
+    }
+}
+
+fn mount_small(path: &Path, size: &str) -> Result<()> {
+    ensure!(tools::is_root(), "{}mounting needs root\n", skip::MARK);
+    let options = format!("size={size}");
+    Ok(mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))?)
 }
 
 fn start(data: &Path) -> Start {
@@ -203,4 +210,64 @@ fn an_unsupported_type_is_refused_with_its_location() -> Result<()> {
     ensure!(log.contains("pubsub.pulsar") && log.contains("pulsar.yaml"), "not named in\n{log}");
     ensure!(log.contains("--components"), "no remedy in\n{log}");
     Ok(())
+}
+
+/// Shrinks the file system at `path` until three quarters of the store's reserve are free.
+fn use_up_to_the_reserve(path: &Path) -> Result<()> {
+    const FREE_BYTES: u64 = 48 << 20;
+    let usage = statvfs(path)?;
+    let used = (usage.blocks() - usage.blocks_free()) * usage.block_size();
+    let size = format!("size={}", used + FREE_BYTES);
+    Ok(mount(None::<&str>, path, None::<&str>, MsFlags::MS_REMOUNT, Some(size.as_str()))?)
+}
+
+/// Gives `app`, which subscribes at `node`, a backlog. Then the `disks` get nearly full, and the backlog must still leave.
+fn drains_on_full_disks(node: &Node, app: &App, disks: &[&Path]) -> Result<()> {
+    const TOPIC: &str = "/v1.0-alpha1/topics/pubsub/orders";
+    let group = json!({ "group": "storage" });
+    let publish = || node.post("/v1.0/publish/pubsub/orders", &json!(1));
+    eventually("the pause", || {
+        node.post(&format!("{TOPIC}/pause"), &group).ok().filter(|paused| paused.status == 200)
+    });
+    ensure!(save(node, "k", 10)? == 204 && publish()?.status == 204);
+
+    disks.iter().try_for_each(|disk| use_up_to_the_reserve(disk))?;
+    eventually("a refused publish", || publish().ok().filter(|refused| refused.status == 507));
+    let stored = || Some(node.get(TOPIC).ok()?.json()["stored"].as_u64()? as usize);
+    let backlog = eventually("the size of the backlog", stored);
+    ensure!(backlog > 0);
+
+    let resumed = node.post(&format!("{TOPIC}/resume"), &group)?;
+    ensure!(resumed.status == 200, "{resumed:?}");
+    drop(app.wait_for("/on/orders", backlog));
+    eventually("the deletion of the handled events", || stored().filter(|stored| *stored == 0));
+    let deleted = node.send("DELETE", "/v1.0/state/statestore/k", &[], b"")?;
+    ensure!(deleted.status == 204, "{deleted:?}");
+    Ok(())
+}
+
+#[test]
+fn a_nearly_full_disk_refuses_publishers_and_lets_consumers_go_on() -> Result<()> {
+    let small = Small::new("512m")?;
+    let app = App::subscriber("pubsub", &["orders"])?;
+    let node = start(small.path()).app_port(app.port).ready()?;
+    drains_on_full_disks(&node, &app, &[small.path()])
+}
+
+#[test]
+fn the_nearly_full_disks_of_a_cluster_do_the_same() -> Result<()> {
+    let members = [Member::new()?, Member::new()?, Member::new()?];
+    let disks = members.each_ref().map(|member| member.data.path());
+    let _mounted = disks.map(Mounted);
+    disks.iter().try_for_each(|disk| mount_small(disk, "512m"))?;
+
+    let app = App::subscriber("pubsub", &["orders"])?;
+    let mut nodes = Vec::new();
+    for member in &members {
+        let start = member.place(start(member.data.path()).app_port(app.port));
+        nodes.push(listed(start, &addresses(&members)).launch()?);
+    }
+    nodes.iter_mut().try_for_each(Node::wait_ready)?;
+    let follower = (formed(&members) + 1) % members.len();
+    drains_on_full_disks(&nodes[follower], &app, &disks)
 }
