@@ -48,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 59] = [
+const MEASURES: [(&str, Measure); 60] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -93,6 +93,7 @@ const MEASURES: [(&str, Measure); 59] = [
     ("neighbour", measure::neighbour::run),
     ("herd", measure::herd::run),
     ("events", measure::events::run),
+    ("topic-limits", measure::topic_limits::run),
     ("failing-key", measure::failing_key::run),
     ("redrive", measure::redrive::run),
     ("many", measure::many::run),

@@ -49,6 +49,7 @@ pub(crate) mod tail;
 pub(crate) mod tcp;
 pub(crate) mod tenants;
 pub(crate) mod testkit;
+pub(crate) mod topic_limits;
 pub(crate) mod watchdog;
 mod workflow_peers;
 pub(crate) mod workflows;
