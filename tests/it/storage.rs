@@ -5,7 +5,11 @@ use nix::{
     mount::{MntFlags, MsFlags, mount, umount2},
     sys::{signal::Signal, statvfs::statvfs},
 };
-use outrigger_tests::{App, cluster::{Member, addresses, formed, listed}, Folder, Node, Start, eventually, skip, tools, wait};
+use outrigger_tests::{
+    App, Folder, Node, Start,
+    cluster::{Member, addresses, formed, listed},
+    eventually, skip, tools, wait,
+};
 use serde_json::json;
 use std::path::Path;
 

@@ -19,7 +19,8 @@ fn bus(type_name: &str, entries: &[(&str, &str)]) -> String {
 }
 
 fn limited(app_id: &str, limits: &str) -> Start {
-    Start::sidecar(app_id).resource("bus.yaml", &bus("pubsub.outrigger", &[("topicLimits", limits)]))
+    Start::sidecar(app_id)
+        .resource("bus.yaml", &bus("pubsub.outrigger", &[("topicLimits", limits)]))
 }
 
 fn publish(node: &Node, topic: &str) -> Result<Response> {
@@ -63,9 +64,13 @@ fn a_full_topic_refuses_every_app_until_it_is_consumed() -> Result<()> {
     ensure!(shop.post(with_id, &json!(1))?.status == 204, "a retry was refused");
     ensure!(publish(&shop, "carts")?.status == 204, "another topic was refused");
 
-    let save = json!({ "operations": [{ "operation": "upsert", "request": { "key": "k", "value": 1 } }] });
+    let save =
+        json!({ "operations": [{ "operation": "upsert", "request": { "key": "k", "value": 1 } }] });
     ensure_full(&shop.post("/v1.0/state/store/transaction", &save)?)?;
-    ensure!(shop.get("/v1.0/state/store/k")?.status == 204, "the state was saved without its event");
+    ensure!(
+        shop.get("/v1.0/state/store/k")?.status == 204,
+        "the state was saved without its event"
+    );
     let problems = shop.get("/v1.0-alpha1/problems")?.text();
     ensure!(problems.contains("topic-full"), "{problems}");
 

@@ -44,7 +44,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
 fn flood_with(choice: &str) -> Result<[Figure; 4]> {
     let home = Folder::new()?;
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: pubsub}";
-    let entry = format!("{{name: topicLimits, value: 'flood: maxEvents={LIMIT}, whenFull={choice}'}}");
+    let entry =
+        format!("{{name: topicLimits, value: 'flood: maxEvents={LIMIT}, whenFull={choice}'}}");
     let spec = format!("spec: {{type: pubsub.outrigger, version: v1, metadata: [{entry}]}}");
     home.write("resources/pubsub.yaml", &format!("{head}\n{spec}\n"))?;
     let flags = ["--app-id", "events", "--resources-path", "resources"];
@@ -90,9 +91,12 @@ fn flood_with(choice: &str) -> Result<[Figure; 4]> {
     Ok([
         growth("disk", 0),
         growth("resident memory", 1),
-        Figure::new(&question("accepted and not delivered"), format!("{lost} of {}", accepted.len()))
-            .beside(format!("counted as dropped: {dropped}"))
-            .goal("only what was dropped", lost <= dropped && (choice == "dropOldest" || dropped == 0)),
+        Figure::new(
+            &question("accepted and not delivered"),
+            format!("{lost} of {}", accepted.len()),
+        )
+        .beside(format!("counted as dropped: {dropped}"))
+        .goal("only what was dropped", lost <= dropped && (choice == "dropOldest" || dropped == 0)),
         Figure::new(&question("another topic"), rate(during))
             .beside(format!("without the flood: {}; ratio {ratio:.2}", rate(alone)))
             .goal("0.8x or more", ratio >= 0.8),
@@ -131,7 +135,11 @@ async fn flood(grpc: u16, end: Instant) -> Result<HashSet<u64>> {
 }
 
 /// Consumes slowly until `end`, and then all that is left.
-async fn consume(consumer: &mut Consumer, end: Instant, received: &RefCell<HashSet<u64>>) -> Result<()> {
+async fn consume(
+    consumer: &mut Consumer,
+    end: Instant,
+    received: &RefCell<HashSet<u64>>,
+) -> Result<()> {
     let mut next_at = Instant::now();
     loop {
         sleep_until(next_at.min(end)).await;
@@ -180,7 +188,10 @@ async fn rate_of_other(grpc: u16, consumer: &mut Consumer, time: Duration) -> Re
 }
 
 /// The highest values of `sample` in each third of `time`.
-async fn peaks_of_thirds(time: Duration, sample: impl Fn() -> Result<[u64; 2]>) -> Result<[[u64; 2]; 3]> {
+async fn peaks_of_thirds(
+    time: Duration,
+    sample: impl Fn() -> Result<[u64; 2]>,
+) -> Result<[[u64; 2]; 3]> {
     const SAMPLES: u32 = 100;
     let mut peaks = [[0; 2]; 3];
     for peak in &mut peaks {

@@ -23,7 +23,8 @@ impl Topic<'_> {
             return Ok(None);
         }
 
-        let admitted = Box::pin(limits.admit(&self.name, messages, Patience::Waits, deadline)).await;
+        let admitted =
+            Box::pin(limits.admit(&self.name, messages, Patience::Waits, deadline)).await;
         if matches!(admitted, Err(PublishError::TopicFull(_))) {
             metrics::topic_full(&self.host.metrics, &self.component.name, &self.name);
         }

@@ -738,7 +738,9 @@ impl<'a> Topic<'a> {
             PublishError::Full(_) => {
                 fault.status(StatusCode::INSUFFICIENT_STORAGE, Code::ResourceExhausted)
             }
-            PublishError::TopicFull(why) => full_topic::fault(&self.component.name, &self.name, why),
+            PublishError::TopicFull(why) => {
+                full_topic::fault(&self.component.name, &self.name, why)
+            }
             PublishError::Unavailable(why) => {
                 fault.of_store(&outrigger_keyspace::StoreFault::Unavailable(why.clone()))
             }
