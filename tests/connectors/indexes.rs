@@ -3,6 +3,7 @@
 use crate::component;
 use anyhow::{Result, ensure};
 use outrigger_connectors::postgres::StateStore;
+use outrigger_kernel::World;
 use outrigger_state::{Declaration, Index, IndexPosition, IndexScan, IndexStatus, Indexed};
 use outrigger_tests::{
     Node, Start,
@@ -256,7 +257,7 @@ async fn keep(
     let limit = WaitLimit::of(SOON);
     while !is_done(&store.keep_indexes(declared).await.unwrap().statuses) {
         assert!(!limit.is_over(), "the indexes do not change");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        component::world().sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -15,7 +15,6 @@ use outrigger_keyspace::{Direction, Entry, KeyRange, Level, Space, Write, limits
 use outrigger_server::{ownership::StoredRow, roles::Storage};
 use outrigger_sim::{SimWorld, Stream};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::sleep;
 
 const PREFIX: &str = "shop||";
 /// In their order. `LONG` stands for more bytes than a term has.
@@ -87,7 +86,7 @@ async fn step(store: &Store, declared: &Declaration) -> bool {
     let upkeep = store.keep_indexes(declared).await.unwrap();
     let is_ready = upkeep.statuses.iter().all(|status| *status == IndexStatus::Ready);
     if !is_ready {
-        sleep(upkeep.pause.unwrap()).await;
+        store.space().world().sleep(upkeep.pause.unwrap()).await;
     }
     is_ready
 }
@@ -340,7 +339,7 @@ async fn every_page_of_every_index_is_that_of_a_scan_while_entries_change() {
                     let Some((rank, key)) = page.pop() else { break };
                     cursor = Some(Cursor { order: Vec::new(), rank, key });
                     apply(&writer, draw.changes()).await;
-                    sleep(Duration::from_millis(200)).await;
+                    store.space().world().sleep(Duration::from_millis(200)).await;
                 }
             }
         }
@@ -390,7 +389,7 @@ async fn many_writers_of_one_key_all_succeed_during_a_build() {
         async move {
             for round in 0..20 {
                 put(&store, "hot", &format!(r#"{{"a": {}}}"#, writer * round)).await;
-                sleep(Duration::from_secs(1)).await;
+                store.space().world().sleep(Duration::from_secs(1)).await;
             }
         }
     };
@@ -407,19 +406,19 @@ async fn an_index_is_dropped_only_when_all_its_apps_run_without_it() {
     build(&store, &declared).await;
 
     // The app does not run for a day, while another with the same keys does.
-    sleep(Duration::from_secs(86_400)).await;
+    store.space().world().sleep(Duration::from_secs(86_400)).await;
     assert_eq!(store.keep_indexes(&declare("till", "")).await.unwrap().pause, None);
     assert!(step(&store, &declared).await);
 
     for _ in 0..10 {
-        sleep(Declaration::CLAIM_RENEWAL).await;
+        store.space().world().sleep(Declaration::CLAIM_RENEWAL).await;
         store.keep_indexes(&old_file).await.unwrap();
         assert!(step(&store, &declared).await);
     }
 
     assert!(step(&store, &declare("till", "a")).await);
     while let Some(pause) = store.keep_indexes(&old_file).await.unwrap().pause {
-        sleep(pause).await;
+        store.space().world().sleep(pause).await;
     }
     assert_eq!(indexed_keys(&store, &declared).await.unwrap(), ["k"]);
 
@@ -486,7 +485,7 @@ async fn a_commit_that_exceeds_its_lease_restarts_the_build() {
 
     put_without_rows(&store, "late", r#"{"a": 2}"#).await;
     store.restart_builds_unknown_to(lease);
-    sleep(Duration::from_secs(1)).await;
+    store.space().world().sleep(Duration::from_secs(1)).await;
     assert_eq!(indexed_keys(&store, &declared).await, None);
     build(&store, &declared).await;
     assert_eq!(indexed_keys(&store, &declared).await.unwrap(), ["one", "late"]);
