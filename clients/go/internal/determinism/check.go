@@ -9,7 +9,7 @@
 //	walk.go, values.go    which functions are workflow code
 //	rules.go              calls of other packages
 //	order.go              iteration over maps
-//	shared.go             writes to variables that instances share
+//	shared.go, aliases.go writes to variables that instances share
 //	dropped.go            errors and futures that nothing reads
 package determinism
 

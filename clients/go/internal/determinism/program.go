@@ -21,6 +21,9 @@ type program struct {
 	declared  map[*types.Func]*function
 	literals  map[*ast.FuncLit]*function
 	marked    map[Place]bool
+	// These are filled on demand.
+	bindings        map[*function][]binding
+	parameterWrites map[*function][]parameterWrite
 }
 
 // function is a declaration or a literal.
@@ -42,10 +45,12 @@ func newProgram() *program {
 			Uses:       map[*ast.Ident]types.Object{},
 			Selections: map[*ast.SelectorExpr]*types.Selection{},
 		},
-		packages: map[string]*types.Package{},
-		declared: map[*types.Func]*function{},
-		literals: map[*ast.FuncLit]*function{},
-		marked:   map[Place]bool{},
+		packages:        map[string]*types.Package{},
+		declared:        map[*types.Func]*function{},
+		literals:        map[*ast.FuncLit]*function{},
+		marked:          map[Place]bool{},
+		bindings:        map[*function][]binding{},
+		parameterWrites: map[*function][]parameterWrite{},
 	}
 }
 

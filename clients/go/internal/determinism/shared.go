@@ -21,103 +21,145 @@ var changers = map[string]string{
 	"container/list": "List.Push* List.Insert* List.Move* List.Remove",
 }
 
+// write is a change of the memory that a path leads to from an expression.
+type write struct {
+	target ast.Expr
+	path   accessPath
+}
+
 func (s *search) checkWrites(in *link, node ast.Node, parents []ast.Node) {
-	for _, target := range s.writtenBy(node, map[*function]bool{}) {
-		variable := s.rootOf(target)
-		if variable == nil || !s.isShared(variable, in.function) {
-			continue
-		}
-		// Every instance sees the same value of what is initialised lazily.
-		isLazy := slices.ContainsFunc(parents, func(parent ast.Node) bool { return s.calls(parent, "sync", "Once.Do") })
-		if !isLazy {
-			s.report(in, node.Pos(), "the write to "+types.ExprString(target), changesShared)
+	// Every instance sees the same value of what is initialised lazily.
+	if slices.ContainsFunc(parents, func(parent ast.Node) bool { return s.calls(parent, "sync", "Once.Do") }) {
+		return
+	}
+	for _, one := range s.writtenBy(node) {
+		for _, changed := range s.locate(one.target, one.path, in.function, node.Pos()) {
+			if !s.isShared(changed, in.function) {
+				continue
+			}
+			subject := types.ExprString(one.target)
+			if changed.variable != s.rootOf(one.target) {
+				subject = changed.variable.Name() + " through " + subject
+			}
+			s.report(in, node.Pos(), "the write to "+subject, changesShared)
 		}
 	}
 }
 
-// isShared is true for a package-level variable. It is also true for what a workflow's own function has
-// captured, and for its receiver, since that function is made once for all instances.
-func (s *search) isShared(variable *types.Var, in *function) bool {
-	if isPackageLevel(variable) {
+// isShared is true within a package-level variable. It is also true for what a workflow's own function has
+// captured, and for what its receiver refers to, since that function is made once for all instances.
+func (s *search) isShared(changed location, in *function) bool {
+	if isPackageLevel(changed.variable) {
 		return true
 	}
 	if !s.workflows[in] {
 		return false
 	}
-	if variable == in.signature.Recv() {
-		return is[*types.Pointer](variable.Type())
+	if changed.variable == in.signature.Recv() {
+		return changed.path.isIndirect()
 	}
-	return !isDeclaredIn(variable, in.node)
+	return !isDeclaredIn(changed.variable, in.node)
 }
 
-// writtenBy returns what a node itself changes. The methods in seen are not looked into again.
-func (p *program) writtenBy(node ast.Node, seen map[*function]bool) []ast.Expr {
+// writtenBy returns what a statement or a call changes, without what its operands do.
+func (p *program) writtenBy(node ast.Node) []write {
+	var writes []write
 	switch node := node.(type) {
 	case *ast.AssignStmt:
-		return node.Lhs
+		for _, target := range node.Lhs {
+			writes = append(writes, write{target: target})
+		}
 	case *ast.IncDecStmt:
-		return []ast.Expr{node.X}
+		writes = append(writes, write{target: node.X})
 	case *ast.CallExpr:
 		called := p.objectOf(node.Fun)
 		importPath := importPathOf(called)
-		isChanger := p.callsBuiltin(node, "delete", "clear", "copy") || isAmong(called, importPath, changers[importPath])
-		if selector, ok := node.Fun.(*ast.SelectorExpr); ok && p.info.Selections[selector] != nil {
-			if isChanger || p.changesReceiver(p.sourceOf(selector), seen) {
-				return []ast.Expr{selector.X}
-			}
-		} else if isChanger && len(node.Args) > 0 {
-			return node.Args[:1]
+		if p.callsBuiltin(node, "delete", "clear", "copy") || isAmong(called, importPath, changers[importPath]) {
+			return p.writtenAsOperand(node, parameterWrite{path: accessPath{dereference}})
+		}
+		for _, one := range p.parameterWritesOf(p.sourceOf(node.Fun)) {
+			writes = append(writes, p.writtenAsOperand(node, one)...)
 		}
 	}
-	return nil
+	return writes
 }
 
-func (p *program) changesReceiver(method *function, seen map[*function]bool) bool {
-	if method == nil || seen[method] {
-		return false
-	}
-	seen[method] = true
+// parameterWrite is a write of a function that its caller sees.
+type parameterWrite struct {
+	// position counts a receiver as the first parameter.
+	position int
+	path     accessPath
+}
 
-	receiver := method.signature.Recv()
-	isChanged := false
-	ast.Inspect(method.body, func(node ast.Node) bool {
-		if node == nil || isChanged || p.calls(node, "sync", "Once.Do") {
+// parameterWritesOf returns what a function and those that it calls change through its parameters.
+func (p *program) parameterWritesOf(f *function) []parameterWrite {
+	if known, ok := p.parameterWrites[f]; ok || f == nil {
+		return known
+	}
+	// This ends a recursion.
+	p.parameterWrites[f] = nil
+
+	var parameters []*types.Var
+	if receiver := f.signature.Recv(); receiver != nil {
+		parameters = append(parameters, receiver)
+	}
+	for position := range f.signature.Params().Len() {
+		parameters = append(parameters, f.signature.Params().At(position))
+	}
+
+	var writes []parameterWrite
+	note := func(changed location) {
+		position := slices.Index(parameters, changed.variable)
+		isKnown := slices.ContainsFunc(writes, func(known parameterWrite) bool {
+			return known.position == position && slices.Equal(known.path, changed.path)
+		})
+		if position >= 0 && changed.path.isIndirect() && !isKnown {
+			writes = append(writes, parameterWrite{position, changed.path})
+		}
+	}
+	ast.Inspect(f.body, func(node ast.Node) bool {
+		if node == nil || p.calls(node, "sync", "Once.Do") || p.declaresOtherCode(node) {
 			return false
 		}
-		call, isCall := node.(*ast.CallExpr)
-		for _, target := range p.writtenBy(node, seen) {
-			outlives := p.outlivesCopy(target, !isCall) || isCall && p.copiesReceiver(call)
-			if p.rootOf(target) == receiver && outlives && !p.isMarked(node.Pos()) {
-				isChanged = true
+		if p.isMarked(node.Pos()) {
+			return true
+		}
+		for _, one := range p.writtenBy(node) {
+			for _, changed := range p.locate(one.target, one.path, f, node.Pos()) {
+				note(changed)
 			}
 		}
 		return true
 	})
-	return isChanged
+	p.parameterWrites[f] = writes
+	return writes
 }
 
-// copiesReceiver is true for a call of an own method without a pointer. What that changes outlives any copy.
-func (p *program) copiesReceiver(call *ast.CallExpr) bool {
-	method := p.sourceOf(call.Fun)
-	return method != nil && method.signature.Recv() != nil && !is[*types.Pointer](method.signature.Recv().Type())
-}
+// writtenAsOperand turns a write to a parameter into writes to the receiver or the arguments of a call.
+func (p *program) writtenAsOperand(call *ast.CallExpr, one parameterWrite) []write {
+	position := one.position
+	selector, _ := ast.Unparen(call.Fun).(*ast.SelectorExpr)
+	if method := p.info.Selections[selector]; method != nil && method.Kind() == types.MethodVal {
+		if position == 0 {
+			return []write{{selector.X, pathToReceiver(method, one.path)}}
+		}
+		position--
+	}
+	if position >= len(call.Args) {
+		return nil
+	}
 
-// outlivesCopy reports whether a write to a part of a receiver reaches the caller's value, which it does
-// through a pointer, a map or a slice. To assign such a reference changes only the field that has it.
-func (p *program) outlivesCopy(target ast.Expr, isAssigned bool) bool {
-	t := p.typeOf(target)
-	if !isAssigned && (is[*types.Pointer](t) || is[*types.Map](t) || is[*types.Slice](t)) {
-		return true
+	signature, ok := p.typeOf(call.Fun).Underlying().(*types.Signature)
+	isPacked := ok && signature.Variadic() && position == signature.Params().Len()-1 && !call.Ellipsis.IsValid()
+	if !isPacked {
+		return []write{{call.Args[position], one.path}}
 	}
-	switch target := ast.Unparen(target).(type) {
-	case *ast.SelectorExpr:
-		return p.outlivesCopy(target.X, false)
-	case *ast.IndexExpr:
-		return p.outlivesCopy(target.X, false)
-	case *ast.UnaryExpr:
-		return p.outlivesCopy(target.X, true)
-	case *ast.StarExpr:
-		return true
+	// The call makes a new slice, with copies of the arguments.
+	var writes []write
+	if inElement := one.path[1:]; inElement.isIndirect() {
+		for _, argument := range call.Args[position:] {
+			writes = append(writes, write{argument, inElement})
+		}
 	}
-	return false
+	return writes
 }

@@ -107,7 +107,7 @@ func (s *search) report(in *link, pos token.Pos, subject string, what problem) {
 
 // visit returns whether the parts of a node are workflow code too.
 func (s *search) visit(in *link, node ast.Node, parents []ast.Node) bool {
-	if s.calls(node, workflowPath, "New NewStep NewTxStep") {
+	if s.declaresOtherCode(node) {
 		return false
 	}
 	s.checkWrites(in, node, parents)
@@ -143,6 +143,11 @@ func (s *search) visit(in *link, node ast.Node, parents []ast.Node) bool {
 		s.visitExpression(in, expression, parents)
 	}
 	return true
+}
+
+// declaresOtherCode is true for the declaration of a workflow or a step, whose function does not run there.
+func (p *program) declaresOtherCode(node ast.Node) bool {
+	return p.calls(node, workflowPath, "New NewStep NewTxStep")
 }
 
 func isCaseOfSelect(node ast.Node, parents []ast.Node) bool {
