@@ -21,6 +21,7 @@ const (
 	makesRandom     problem = "makes a random value: use ctx.Random, or a step for a secret"
 	makesID         problem = "makes a new id: use ctx.UUID"
 	usesEnvironment problem = "depends on the worker's environment: pass the value as input, or read it in a step"
+	usesTimeZone    problem = "depends on the worker's time zone: use UTC, or time.LoadLocation"
 	usesFiles       problem = "uses files: move that into a step"
 	usesNetwork     problem = "uses the network: move that into a step"
 	usesDatabase    problem = "uses a database: move that into a step"
@@ -48,6 +49,7 @@ var rules = map[string][]rule{
 	"time": {
 		{"Now Since Until", readsClock},
 		{"Sleep After AfterFunc Tick NewTimer NewTicker", usesTimer},
+		{"Local Time.Local", usesTimeZone},
 	},
 	"context":     {{"WithTimeout* WithDeadline*", usesTimer}, {"AfterFunc", startsGoroutine}},
 	"math/rand":   {{"New* *.*", harmless}, {"*", makesRandom}},

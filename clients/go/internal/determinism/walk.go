@@ -189,7 +189,7 @@ func (s *search) follow(one use, object types.Object) {
 		}
 		return
 	}
-	onlyReads := what == readsClock || what == usesEnvironment
+	onlyReads := what == readsClock || what == usesEnvironment || what == usesTimeZone
 	if !onlyReads || !one.isPrinted {
 		s.report(one.in, posOf(one.expression), titleOf(object), what)
 	}

@@ -41,6 +41,13 @@ func clock(ctx *workflow.Context) {
 	ctx.SetStatus(time.Since(ctx.Now())) // want: time.Since reads the clock
 }
 
+func timeZone(ctx *workflow.Context) {
+	ctx.SetStatus(ctx.Now().Local().Day())  // want: time.Time.Local depends on the worker's time zone
+	ctx.SetStatus(ctx.Now().In(time.Local)) // want: time.Local depends on the worker's time zone
+	ctx.SetStatus(ctx.Now().In(time.UTC))
+	log.Print(ctx.Now().Local())
+}
+
 func timers(*workflow.Context) {
 	time.Sleep(time.Millisecond)                         // want: time.Sleep waits in real time: use ctx.Sleep
 	time.NewTimer(time.Hour)                             // want: time.NewTimer waits in real time
