@@ -8,7 +8,7 @@
 //	load.go, program.go   the packages, with their types
 //	walk.go, values.go    which functions are workflow code
 //	rules.go              calls of other packages
-//	order.go              iteration over maps
+//	order.go, sorted.go   iteration over maps
 //	shared.go, aliases.go writes to variables that instances share
 //	dropped.go            errors and futures that nothing reads
 package determinism

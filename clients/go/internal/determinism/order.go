@@ -13,16 +13,30 @@ import (
 )
 
 func (s *search) checkOrder(in *link, node ast.Node, parents []ast.Node) {
+	collected := &listing{program: s.program, in: in.function}
+	var subject string
+	var isHarmless bool
 	switch node := node.(type) {
 	case *ast.RangeStmt:
-		isUnordered := is[*types.Map](s.typeOf(node.X)) || s.listsMap(node.X)
-		if isUnordered && !s.ignoresOrder(node, parents) {
-			s.report(in, node.Pos(), "the loop over "+types.ExprString(node.X), hasRandomOrder)
+		if !is[*types.Map](s.typeOf(node.X)) && !s.listsMap(node.X) {
+			return
 		}
+		subject = "the loop over " + types.ExprString(node.X)
+		isHarmless = ignoresOrder(collected, node, parents)
 	case *ast.CallExpr:
-		if s.listsMap(node) && !s.losesOrder(node, parents) {
-			s.report(in, node.Pos(), types.ExprString(node), hasRandomOrder)
+		if !s.listsMap(node) {
+			return
 		}
+		subject = types.ExprString(node)
+		isHarmless = collected.losesOrder(node, 0, parents)
+	default:
+		return
+	}
+
+	if !isHarmless {
+		s.report(in, node.Pos(), subject, hasRandomOrder)
+	} else if len(collected.results) > 0 && !s.isMarked(node.Pos()) {
+		s.unsorted = append(s.unsorted, unsorted{newFinding(in, node.Pos(), subject, hasRandomOrder), collected.results})
 	}
 }
 
@@ -31,76 +45,9 @@ func (p *program) listsMap(node ast.Node) bool {
 		p.calls(node, "reflect", "Value.MapKeys Value.MapRange")
 }
 
-// losesOrder reports whether the entries that a call lists go to something that does not depend on their order.
-func (p *program) losesOrder(call *ast.CallExpr, parents []ast.Node) bool {
-	last := len(parents) - 1
-	switch parent := parents[last].(type) {
-	case *ast.RangeStmt:
-		// The loop is judged by itself.
-		return p.listsMap(call)
-	case *ast.AssignStmt:
-		return len(parent.Lhs) == 1 && p.isSortedNext(parent.Lhs[0], parent, parents[:last])
-	case *ast.CallExpr:
-		if p.calls(parent, "slices", "Collect AppendSeq") {
-			return p.losesOrder(parent, parents[:last])
-		}
-		return p.calls(parent, "slices", "Sorted* Contains* Min Max") || p.calls(parent, "maps", "Collect Insert") ||
-			p.callsBuiltin(parent, "len") || p.prints(parent)
-	}
-	return false
-}
-
-// isSortedNext reports whether the first use of a slice after a statement sorts it.
-func (p *program) isSortedNext(slice ast.Expr, statement ast.Node, parents []ast.Node) bool {
-	for _, parent := range slices.Backward(parents) {
-		for _, next := range following(statement, parent) {
-			if !p.reads(next, slice) {
-				continue
-			}
-			if called, ok := next.(*ast.ExprStmt); ok && p.sorts(called.X) {
-				return p.reads(called.X.(*ast.CallExpr).Args[0], slice)
-			}
-			// A further loop that adds to the slice is judged by itself.
-			if !p.onlyAppends(next, slice) {
-				return false
-			}
-		}
-		statement = parent
-	}
-	return false
-}
-
-func (p *program) sorts(node ast.Node) bool {
-	return p.calls(node, "sort", "Strings Ints Float64s Slice SliceStable Sort Stable") ||
-		p.calls(node, "slices", "Sort SortFunc SortStableFunc") || p.calls(node, "golang.org/x/exp/slices", "Sort*")
-}
-
-// onlyAppends reports whether a statement uses a slice for nothing but to append to it.
-func (p *program) onlyAppends(statement ast.Stmt, slice ast.Expr) bool {
-	isUsed := false
-	ast.Inspect(statement, func(node ast.Node) bool {
-		if one, ok := node.(*ast.AssignStmt); ok && p.isSame(one.Lhs[0], slice) && p.callsBuiltin(one.Rhs[0], "append") {
-			return false
-		}
-		isUsed = isUsed || p.isSame(node, slice)
-		return !isUsed && !p.callsBuiltin(node, "len")
-	})
-	return !isUsed
-}
-
-// reads reports whether a node contains an expression.
-func (p *program) reads(node ast.Node, expression ast.Expr) bool {
-	return contains(node, func(inner ast.Node) bool { return p.isSame(inner, expression) })
-}
-
-func (p *program) isSame(node ast.Node, expression ast.Expr) bool {
-	other, ok := node.(ast.Expr)
-	return ok && p.rootOf(other) == p.rootOf(expression) && types.ExprString(other) == types.ExprString(expression)
-}
-
 // loop judges the body of one loop over a map.
 type loop struct {
-	*program
+	*listing
 	statement *ast.RangeStmt
 	parents   []ast.Node
 	// key is nil if the loop has no variable that differs in each round.
@@ -114,19 +61,19 @@ type loop struct {
 	breaks    bool
 }
 
-func (p *program) ignoresOrder(statement *ast.RangeStmt, parents []ast.Node) bool {
+func ignoresOrder(collected *listing, statement *ast.RangeStmt, parents []ast.Node) bool {
 	if statement.Key == nil {
 		return true
 	}
-	l := &loop{program: p, statement: statement, parents: parents, constants: map[string]string{}}
-	if call, ok := statement.X.(*ast.CallExpr); !ok || !p.listsMap(call) || p.objectOf(call.Fun).Name() != "Values" {
-		l.key = p.objectOf(statement.Key)
+	l := &loop{listing: collected, statement: statement, parents: parents, constants: map[string]string{}}
+	if call, ok := statement.X.(*ast.CallExpr); !ok || !l.listsMap(call) || l.objectOf(call.Fun).Name() != "Values" {
+		l.key = l.objectOf(statement.Key)
 	}
-	if contains(statement.Body, p.advancesWorkflow) || !l.allows(statement.Body) || l.breaks && len(l.totals) > 0 {
+	if contains(statement.Body, l.advancesWorkflow) || !l.allows(statement.Body) || l.breaks && len(l.totals) > 0 {
 		return false
 	}
 	return !slices.ContainsFunc(l.inputs, func(input ast.Node) bool {
-		return slices.ContainsFunc(l.totals, func(total ast.Expr) bool { return p.reads(input, total) })
+		return slices.ContainsFunc(l.totals, func(total ast.Expr) bool { return l.reads(input, total) })
 	})
 }
 

@@ -32,6 +32,7 @@ const (
 	usesChannel     problem = "depends on other goroutines: use futures, with workflow.Race or workflow.Join"
 	endsWorker      problem = "ends the worker: return an error"
 	hasRandomOrder  problem = "has a random order: iterate over slices.Sorted(maps.Keys(m))"
+	returnsUnsorted problem = "returns a list in the random order of a map: sort it before any other use"
 	changesShared   problem = "changes what all instances share, again in each replay: use a local variable, or a step"
 	dropsError      problem = "returns an error that is dropped: return it, or handle it"
 	dropsFuture     problem = "returns a future that is dropped: wait for it with Get, workflow.Race or workflow.Join"

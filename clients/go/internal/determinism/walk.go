@@ -19,6 +19,9 @@ type search struct {
 	// queue is first in, first out, so that a mistake gets its shortest chain.
 	queue    []*link
 	indirect []use
+	// uses has the places where workflow code mentions each declared function.
+	uses     map[*function][]use
+	unsorted []unsorted
 	findings []finding
 }
 
@@ -33,8 +36,15 @@ type link struct {
 type use struct {
 	expression ast.Expr
 	in         *link
-	// isPrinted is set within the arguments of a call that prints or logs.
-	isPrinted bool
+	parents    []ast.Node
+}
+
+// call returns nil if the function is passed on, and not called.
+func (u use) call() *ast.CallExpr {
+	if call, ok := u.parents[len(u.parents)-1].(*ast.CallExpr); ok && call.Fun == u.expression {
+		return call
+	}
+	return nil
 }
 
 type finding struct {
@@ -43,8 +53,18 @@ type finding struct {
 	in      *link
 }
 
+func newFinding(in *link, pos token.Pos, subject string, what problem) finding {
+	return finding{pos, subject + " " + string(what), in}
+}
+
 func searchIn(p *program) *search {
-	s := &search{program: p, assigned: p.assignments(), workflows: map[*function]bool{}, reached: map[*function]bool{}}
+	s := &search{
+		program:   p,
+		assigned:  p.assignments(),
+		workflows: map[*function]bool{},
+		reached:   map[*function]bool{},
+		uses:      map[*function][]use{},
+	}
 	// The workflows come first, so that a helper with a context has a chain up to one of them.
 	for _, file := range p.files {
 		for node := range ast.Preorder(file) {
@@ -68,6 +88,10 @@ func searchIn(p *program) *search {
 			s.followIndirect(one)
 		}
 		s.walkQueue()
+	}
+
+	for _, one := range s.unsorted {
+		s.checkCallers(one, nil)
 	}
 	return s
 }
@@ -101,7 +125,7 @@ func (s *search) walkQueue() {
 
 func (s *search) report(in *link, pos token.Pos, subject string, what problem) {
 	if !s.isMarked(pos) {
-		s.findings = append(s.findings, finding{pos, subject + " " + string(what), in})
+		s.findings = append(s.findings, newFinding(in, pos, subject, what))
 	}
 }
 
@@ -165,13 +189,17 @@ func (s *search) visitExpression(in *link, expression ast.Expr, parents []ast.No
 	}
 	object := s.objectOf(expression)
 	called, isFunction := object.(*types.Func)
+	// A function with type arguments has been visited together with them.
+	if parent, ok := parents[len(parents)-1].(ast.Expr); ok && isFunction && s.objectOf(parent) == object {
+		return
+	}
 	variable, isVariable := object.(*types.Var)
 	isFunctionValue := !isFunction && s.info.Types[expression].IsValue() && is[*types.Signature](s.typeOf(expression))
 	if !isFunction && !isVariable && !isFunctionValue || s.isMarked(posOf(expression)) {
 		return
 	}
 
-	one := use{expression, in, slices.ContainsFunc(parents, s.prints)}
+	one := use{expression, in, slices.Clone(parents)}
 	if isFunction || isVariable && isPackageLevel(variable) {
 		s.follow(one, object)
 	}
@@ -185,12 +213,13 @@ func (s *search) follow(one use, object types.Object) {
 	if what == harmless {
 		called, _ := object.(*types.Func)
 		if source := s.declared[called]; source != nil {
+			s.uses[source] = append(s.uses[source], one)
 			s.reach(&link{source, one.in, posOf(one.expression)})
 		}
 		return
 	}
 	onlyReads := what == readsClock || what == usesEnvironment || what == usesTimeZone
-	if !onlyReads || !one.isPrinted {
+	if !onlyReads || !slices.ContainsFunc(one.parents, s.prints) {
 		s.report(one.in, posOf(one.expression), titleOf(object), what)
 	}
 }
