@@ -3,6 +3,8 @@
 package tests
 
 import (
+	"archive/zip"
+	"bytes"
 	"fmt"
 	"io/fs"
 	"os"
@@ -12,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/fstest"
 
 	"outrigger.dev/outrigger.git/clients/go/internal/determinism"
 	"outrigger.dev/outrigger.git/clients/go/outriggertest"
@@ -23,10 +26,10 @@ var checkShop = sync.OnceValues(func() (determinism.Report, error) {
 	return determinism.Check(must(filepath.Abs(shop)))
 })
 
-// commentsOfShop returns the rest of each comment with a prefix, by its place.
-func commentsOfShop(prefix string) map[determinism.Place]string {
+// commentsIn returns the rest of each comment with a prefix, by its place.
+func commentsIn(folder, prefix string) map[determinism.Place]string {
 	comments := map[determinism.Place]string{}
-	files := os.DirFS(shop)
+	files := os.DirFS(folder)
 	for _, name := range slices.Concat(must(fs.Glob(files, "*.go")), must(fs.Glob(files, "*/*.go"))) {
 		for index, line := range strings.Split(string(must(fs.ReadFile(files, name))), "\n") {
 			if _, rest, ok := strings.Cut(line, "// "+prefix); ok {
@@ -37,10 +40,12 @@ func commentsOfShop(prefix string) map[determinism.Place]string {
 	return comments
 }
 
-func TestTheCheckReportsEachMistakeAtItsLineAndNothingElse(t *testing.T) {
-	wanted := commentsOfShop("want: ")
+// reportsWhatIsWanted compares a report with the comments of a folder.
+func reportsWhatIsWanted(t *testing.T, folder string, report determinism.Report) {
+	t.Helper()
+	wanted := commentsIn(folder, "want: ")
 	equal(t, len(wanted) > 0, true)
-	for _, mistake := range must(checkShop()).Mistakes {
+	for _, mistake := range report.Mistakes {
 		if want, ok := wanted[mistake.Place]; !ok || !strings.Contains(mistake.Message, want) {
 			t.Errorf("unexpected: %v", mistake)
 		}
@@ -51,9 +56,56 @@ func TestTheCheckReportsEachMistakeAtItsLineAndNothingElse(t *testing.T) {
 	}
 }
 
+func TestTheCheckReportsEachMistakeAtItsLineAndNothingElse(t *testing.T) {
+	reportsWhatIsWanted(t, shop, must(checkShop()))
+}
+
+// servePayments has the go command take testdata/payments from a module proxy in a folder. With a replace
+// directive, the module would count as the user's own.
+func servePayments(t *testing.T) {
+	var archive bytes.Buffer
+	files := zip.NewWriter(&archive)
+	for _, name := range []string{"go.mod", "payments.go"} {
+		file := must(files.Create("example.com/payments@v1.0.0/" + name))
+		must(file.Write(must(os.ReadFile("testdata/payments/" + name))))
+	}
+	is(t, files.Close(), nil)
+
+	proxy := t.TempDir()
+	is(t, os.CopyFS(proxy, fstest.MapFS{
+		"example.com/payments/@v/v1.0.0.info": {Data: []byte(`{"Version": "v1.0.0"}`)},
+		"example.com/payments/@v/v1.0.0.mod":  {Data: must(os.ReadFile("testdata/payments/go.mod"))},
+		"example.com/payments/@v/v1.0.0.zip":  {Data: archive.Bytes()},
+	}), nil)
+	t.Setenv("GOPROXY", "file://"+filepath.ToSlash(proxy))
+	t.Setenv("GOSUMDB", "off")
+	t.Setenv("GOMODCACHE", t.TempDir())
+	t.Setenv("GOFLAGS", "-modcacherw")
+}
+
+// moduleOfProject returns the go.mod of a new project, with this library.
+func moduleOfProject() string {
+	template := string(must(os.ReadFile("../template/go.mod.template")))
+	return strings.Replace(template, "./third_party/outrigger", fmt.Sprintf("%q", must(filepath.Abs(".."))), 1)
+}
+
+func TestACallOfAnotherModuleThatTakesAContextIsIO(t *testing.T) {
+	servePayments(t)
+	project := t.TempDir()
+	is(t, os.CopyFS(project, os.DirFS("testdata/checkout")), nil)
+	is(t, os.WriteFile(filepath.Join(project, "go.mod"), []byte(moduleOfProject()), 0o600), nil)
+	get := exec.Command("go", "get", "example.com/payments@v1.0.0")
+	get.Dir = project
+	if output, err := get.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+
+	reportsWhatIsWanted(t, project, must(determinism.Check(project)))
+}
+
 func TestAMistakeHasTheCallsThatLeadToIt(t *testing.T) {
 	calls := map[string]determinism.Place{}
-	for place, caller := range commentsOfShop("chain: ") {
+	for place, caller := range commentsIn(shop, "chain: ") {
 		calls[caller] = place
 	}
 	mentions(t, must(checkShop()).Mistakes, fmt.Sprintf(`time.Now reads the clock: use ctx.Now
@@ -87,8 +139,7 @@ func TestTheTestsOfAProjectMakeTheCheck(t *testing.T) {
 		is(t, os.MkdirAll(filepath.Dir(filepath.Join(project, name)), 0o700), nil)
 		is(t, os.WriteFile(filepath.Join(project, name), []byte(content), 0o600), nil)
 	}
-	template := string(must(os.ReadFile("../template/go.mod.template")))
-	write("go.mod", strings.Replace(template, "./third_party/outrigger", fmt.Sprintf("%q", must(filepath.Abs(".."))), 1))
+	write("go.mod", moduleOfProject())
 	write("app/app_test.go", testsOfProject)
 	build := exec.Command("go", "test", "-vet=off", "-c", "-o", "app.test", "./app")
 	build.Dir = project
