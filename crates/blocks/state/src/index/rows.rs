@@ -3,6 +3,7 @@
 use super::term::Term;
 use crate::{
     KEY_SEPARATOR,
+    encryption::Encryption,
     indexed::Index,
     store::Store,
     tables::{Entry, INDEX_ROWS, IndexRow},
@@ -47,8 +48,16 @@ impl Rows {
             return Row { key: self.stored_key(Index::UNORDERED.to_vec(), &hash), value };
         }
         // A damaged entry counts as null, so that it can still be overwritten, and stops no build.
-        let data = Entry::from_stored(value.clone()).map(|entry| entry.data).unwrap_or_default();
-        Row { key: self.stored_key(Term::of(&self.index, &data).bytes, key), value: Bytes::new() }
+        let Entry { data, content_type, .. } =
+            Entry::from_stored(value.clone()).unwrap_or_default();
+        // Another runtime may have a key already. A query without it must fail on such an entry as a scan does, and not leave it out.
+        let is_encrypted = Encryption::default().is_encrypted(&data, Some(&content_type));
+        let term = if is_encrypted {
+            Index::UNORDERED.to_vec()
+        } else {
+            Term::of(&self.index, &data).bytes
+        };
+        Row { key: self.stored_key(term, key), value: Bytes::new() }
     }
 
     /// The same as `INDEX_ROWS.key`, without a copy of each part.

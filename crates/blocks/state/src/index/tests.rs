@@ -8,13 +8,13 @@ use crate::{
     tables::{INDEX_BUILDS, INDEX_DEFINITIONS, INDEX_ROWS},
 };
 use bytes::Bytes;
-use futures_util::future::join_all;
 use outrigger_coordination::{Instance, Registry};
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::{Direction, Entry, KeyRange, Level, Space, Write, limits, memory::Memory};
 use outrigger_server::{ownership::StoredRow, roles::Storage};
 use outrigger_sim::{SimWorld, Stream};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::task::JoinSet;
 
 const PREFIX: &str = "shop||";
 /// In their order. `LONG` stands for more bytes than a term has.
@@ -380,21 +380,44 @@ async fn a_page_reads_about_its_own_entries_wherever_it_is() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn many_writers_of_one_key_all_succeed_during_a_build() {
+    let world = SimWorld::new(1);
+    let store = Store::new(Space::new(Memory::new(world.clone()), world.clone()), "test");
+    let declared = declare("shop", "a");
+    // The index is defined, and begins to wait.
+    for _ in 0..2 {
+        store.keep_indexes(&declared).await.unwrap();
+    }
+    world.jump_wall(16_000);
+
+    let mut writers = JoinSet::new();
+    for writer in 0..64 {
+        let store = other_handle(&store);
+        writers.spawn(async move {
+            for round in 0..20 {
+                put(&store, "hot", &format!(r#"{{"a": {}}}"#, writer * round % 7)).await;
+            }
+        });
+    }
+    build(&store, &declared).await;
+    writers.join_all().await;
+    assert_rows_match(&store, &declared).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_encrypted_entry_has_no_term_and_is_examined_by_every_query() {
     let store = fresh();
     let declared = declare("shop", "a");
-    let writing = |writer: usize| {
-        let store = other_handle(&store);
-        async move {
-            for round in 0..20 {
-                put(&store, "hot", &format!(r#"{{"a": {}}}"#, writer * round)).await;
-                store.space().world().sleep(Duration::from_secs(1)).await;
-            }
-        }
-    };
-    tokio::join!(join_all((0..64).map(writing)), build(&store, &declared));
-    assert_rows_match(&store, &declared).await;
+    put(&store, "k", r#"{"a": "secret"}"#).await;
+    build(&store, &declared).await;
+
+    let content_type = Some("application/vnd.outrigger.encrypted;".to_owned());
+    apply(&store, vec![Change::Set(Set { content_type, ..Set::new("shop||k", "c2VhbGVk||key") })])
+        .await;
+    let rows = stored(&store, INDEX_ROWS.range(&())).await;
+    let terms: Vec<_> = rows.iter().map(|row| INDEX_ROWS.decode_key(&row.key).unwrap().3).collect();
+    assert_eq!(terms, [Index::UNORDERED]);
 }
 
 #[tokio::test(start_paused = true)]
