@@ -54,6 +54,26 @@ func TestRejectedEventBecomesADeadLetter(t *testing.T) {
 	equal(t, len(outriggertest.Events[int](rt, "dead")), 1)
 }
 
+func TestEachHandlerAppliesAnEventOnce(t *testing.T) {
+	rt := serve(t, func(app *outrigger.App, _ *outrigger.Client) {
+		record := func(name string) func(context.Context, *outrigger.Tx, outrigger.Event[int]) error {
+			return func(_ context.Context, tx *outrigger.Tx, event outrigger.Event[int]) error {
+				tx.Put(name, event.Attributes["topic"])
+				return nil
+			}
+		}
+		outrigger.Subscribe(app, "orders.eu", record("invoice"))
+		outrigger.Subscribe(app, "orders.eu", record("mail"), outrigger.WithConsumerID("mail"))
+		outrigger.Subscribe(app, "orders.*", record("audit"))
+	})
+	is(t, rt.Client.Publish(ctx, "orders.eu", 1), nil)
+	for _, name := range []string{"invoice", "mail", "audit"} {
+		equal(t, outriggertest.Stored[string](rt, name), "orders.eu")
+	}
+	is(t, rt.Client.Publish(ctx, "orders.new", 2), nil)
+	equal(t, outriggertest.Stored[string](rt, "audit"), "orders.new")
+}
+
 func TestStepPassesTheSemanticLockOfItsSaga(t *testing.T) {
 	rt := serve(t, func(app *outrigger.App, client *outrigger.Client) {
 		state := client.State().OnPending(outrigger.PendingFail)

@@ -53,6 +53,38 @@ test("a rejected event is dropped, and the log says why", (t) =>
     assert.deepEqual(warn.mock.calls[0]?.arguments.slice(1), ["1", "a/:b", "no"]);
   })());
 
+test(
+  "each handler applies an event of each topic once",
+  withRuntime(async ({ client }) => {
+    const service = new Service(express(), { client });
+    const handled: string[] = [];
+    const record = (name: string, topic: string, consumerId?: string) => {
+      const options = consumerId ? { consumerId } : {};
+      service.subscribe(
+        topic,
+        (_data, tx, event) => {
+          tx.put(name, 1);
+          handled.push(`${name} ${String(event.topic)}`);
+        },
+        options,
+      );
+    };
+    record("invoice", "t.eu");
+    record("mail", "t.eu", "mail");
+    record("audit", "t.*");
+
+    await serving(service, async (url) => {
+      const listed = await fetch(`${url}/dapr/subscribe`);
+      for (const { route, topic } of (await listed.json()) as { route: string; topic: string }[]) {
+        const topics = topic === "t.*" ? ["t.eu", "t.us"] : [topic];
+        for (const name of [...topics, ...topics])
+          await post(url + route, JSON.stringify({ id: "1", source: "till", topic: name }));
+      }
+    });
+    assert.deepEqual(handled, ["invoice t.eu", "mail t.eu", "audit t.eu", "audit t.us"]);
+  }),
+);
+
 test("middleware may respond to events, with one warning", async (t) => {
   const warn = t.mock.method(console, "warn", () => undefined);
   for (const status of [200, 204, 404]) {
