@@ -26,6 +26,9 @@ pub(crate) fn protection_in(root: &Node) -> Option<&'static str> {
     if crate::gateway::is_guarded_route(root) {
         return Some("extensionRef");
     }
+    if crate::gateway::is_guarded_tcp_route(root) {
+        return Some(crate::gateway::TcpRoute::POLICY_ANNOTATION);
+    }
     if crate::gateway::is_guarded_gateway(root) {
         return Some("caCertificateRefs");
     }

@@ -115,6 +115,14 @@ pub(crate) fn is_guarded_route(root: &Node) -> bool {
     })
 }
 
+/// Whether `root` is a route that names one of our policies in its annotations, whatever its `apiVersion` and `kind` say.
+pub(crate) fn is_guarded_tcp_route(root: &Node) -> bool {
+    root.get("spec").is_some_and(|spec| spec.get("rules").is_some())
+        && root
+            .get("metadata")
+            .is_some_and(|metadata| metadata.has_key_below(TcpRoute::POLICY_ANNOTATION))
+}
+
 /// Whether `root` is a `Gateway` that asks for client certificates, whatever its `apiVersion` and `kind` say.
 pub(crate) fn is_guarded_gateway(root: &Node) -> bool {
     root.get("spec").is_some_and(|spec| {
@@ -141,6 +149,9 @@ fn identify(report: &mut Report, fields: &mut Fields<'_>, root: &Node) -> Option
         Some(kind) if is_slip(group, GROUP) => kind,
         _ if is_guarded_gateway(root) => "Gateway",
         _ if is_guarded_route(root) => nearest(written_kind, STANDARD_KINDS).unwrap_or("HTTPRoute"),
+        _ if is_guarded_tcp_route(root) => {
+            nearest(written_kind, STANDARD_KINDS).unwrap_or("TCPRoute")
+        }
         _ => return None,
     };
 
@@ -166,6 +177,14 @@ pub(crate) fn read(file: &Report, root: &Node) -> Option<GatewayResource> {
     report.strict = Some(codes::BAD_ROUTE);
     let mut head = Head::read(report, fields, true);
     head.require_name(report, fields);
+
+    let annotation = TcpRoute::POLICY_ANNOTATION;
+    if head.annotations.contains_key(annotation) && !matches!(kind, "TCPRoute" | "TLSRoute") {
+        let why = format!(
+            "has the annotation {annotation}, which is only for a TCPRoute or a TLSRoute: other routes name a policy in an ExtensionRef filter"
+        );
+        wrong(report, fields, "metadata", &why);
+    }
 
     let notes = &mut options::Notes::among(&mut head.annotations);
     let spec = section(report, fields, "spec", |report, spec| match kind {

@@ -14,6 +14,7 @@ use crate::{
     },
 };
 use outrigger_gateway::resolved::Resolved;
+use outrigger_resources::gateway::TcpRoute;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -50,6 +51,11 @@ impl Planner<'_> {
             return route;
         }
 
+        // For the loader to refuse: its author takes the route for guarded.
+        let annotation = TcpRoute::POLICY_ANNOTATION;
+        if let Some(policy) = object["metadata"]["annotations"].get(annotation) {
+            route.annotations.insert(annotation.to_owned(), policy.clone());
+        }
         for rule in items(&spec["rules"]) {
             let rule = self.translate_rule(gateway, &mut route, rule);
             route.rules.push(rule);

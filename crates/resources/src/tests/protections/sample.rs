@@ -62,7 +62,11 @@ fn skeleton(kind: &str) -> Value {
         "Saga" | "Workflow" | "RoutePolicy" | "Composition" => "outrigger.dev/v1",
         _ => "dapr.io/v1alpha1",
     };
-    json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "a", "labels": {"b": "c"}}, "spec": yaml(spec)})
+    let mut metadata = json!({"name": "a", "labels": {"b": "c"}});
+    if matches!(kind, "TCPRoute" | "TLSRoute") {
+        metadata["annotations"] = json!({"outrigger.dev/policy": "staff"});
+    }
+    json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": yaml(spec)})
 }
 
 fn yaml(text: &str) -> Value {

@@ -148,6 +148,7 @@ async fn a_protection_that_would_not_hold_is_refused() {
         (vec![route(&GUARDED.replace("policy", "polcy"), RULES)], "cannot follow the annotation"),
         (vec![route(&GUARDED.replace(".dev", ".io"), RULES)], "cannot follow the annotation"),
         (vec![route(&GUARDED.replace(": p}", ": ''}"), RULES)], "cannot follow the annotation"),
+        (vec![document("HTTPRoute", GUARDED, RULES)], "only for a TCPRoute"),
         (vec![route("a", with_filter)], "is only for HTTP"),
         (
             vec![document("HTTPRoute", "a", with_filter), policy("connections: {}")],
