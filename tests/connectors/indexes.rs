@@ -342,7 +342,8 @@ fn indexes_that_could_not_work_are_refused() -> Result<()> {
         ("state.cached", ("store", "statestore"), "the store behind the cache"),
     ] {
         let text = file("orders", kind, "v1", &[entry, ("indexes", "city")]);
-        let mut node = Start::sidecar("shop").resource("store.yaml", &text).launch()?;
+        let mut node =
+            Start::sidecar("shop").components().resource("store.yaml", &text).launch()?;
         assert!(!node.wait(SOON)?.success());
         assert!(node.log().contains(expected), "{}", node.log());
     }

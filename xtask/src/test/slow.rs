@@ -65,6 +65,8 @@ const SLOW_CONNECTORS: &[&str] = &[
     "backups::a_cluster_that_is_destroyed_under_load_is_restored_from_the_bucket_and_the_key",
     // `from_an_embedded_topic`, and `it::streams`.
     "delivery::from_a_topic_of_streams",
+    // The other tests of `indexes`, and `index` in the crate `state`.
+    "indexes::indexed_queries_have_the_results_of_a_scan",
     // `the_small_exercises`.
     "engine_postgres::every_exercise",
     // `a_restart_is_refused_while_the_store_cannot_spare_a_node`.

@@ -14,7 +14,7 @@ outrigger_server::catalogue! {
     STATE_QUERY = "ERR_STATE_QUERY", "", 500, Internal, "";
     STATE_QUERY_FAILED = "ERR_STATE_QUERY", "DAPR_STATE_QUERY_FAILED", 500, Internal, "";
     STATE_QUERY_TOO_LARGE = "ERR_STATE_QUERY_TOO_LARGE", "", 400, ResourceExhausted,
-        "Give the store an index for it, narrow it with the metadata prefix, page through it unsorted with the metadata partial=true, or keep a projection.";
+        "Have an index serve it, narrow it with the metadata prefix, page through it unsorted with the metadata partial=true, or keep a projection.";
     STATE_INTERRUPTED = "ERR_STATE_LISTING_INTERRUPTED", "", 409, Aborted,
         "Begin the listing or the query again.";
     STATE_NO_TRANSACTIONS = "ERR_STATE_STORE_NOT_SUPPORTED", "DAPR_STATE_TRANSACTIONS_NOT_SUPPORTED", 500, Unimplemented,
