@@ -155,7 +155,11 @@ impl LimitedTopic {
         }
 
         let runtime = readers.app_to_ask(app, broker).map(StorageName::as_str);
-        let show = command_line("topic show", &[broker, topic], runtime);
+        let show = if *exists {
+            command_line("topic show", &[broker, topic], runtime)
+        } else {
+            command_line("topic list", &[broker], runtime)
+        };
         let about_topic = |problem: ListedProblem| {
             problem.next(&show).about("pubsub", broker).about("topic", topic)
         };
