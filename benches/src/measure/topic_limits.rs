@@ -60,6 +60,7 @@ fn flood_with(choice: &str) -> Result<[Figure; 4]> {
     let (before, accepted, peaks, during, after) = runtime()?.block_on(async {
         let mut consumer = Consumer::ours(grpc, "flood").await?;
         let mut other = Consumer::ours(grpc, "other").await?;
+        warm_up(grpc, &mut other).await?;
         let before = rate_of_other(grpc, &mut other, other_time).await?;
 
         // The other topic comes last, since what it writes would hide the growth of the flooded one.
@@ -101,6 +102,20 @@ fn flood_with(choice: &str) -> Result<[Figure; 4]> {
             .beside(format!("without the flood: {}; ratio {ratio:.2}", rate(alone)))
             .goal("0.8x or more", ratio >= 0.8),
     ])
+}
+
+/// Passes so much through the other topic that the store's log and caches have their usual size. A new store grows under any load.
+async fn warm_up(grpc: u16, consumer: &mut Consumer) -> Result<()> {
+    const EVENTS: u64 = 1_600;
+    const EVENT_BYTES: usize = 250_000;
+
+    let publisher = Publisher::ours(grpc, "other").await?;
+    let data = format!("\"{}\"", "x".repeat(EVENT_BYTES));
+    for _ in 0..part(EVENTS) {
+        publisher.clone().publish(data.clone()).await?;
+        consumer.next(|_| {}).await?;
+    }
+    Ok(())
 }
 
 /// Publishes at a fixed rate until `end`, and returns the numbers of the accepted events.
