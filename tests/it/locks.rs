@@ -375,6 +375,25 @@ fn the_command_of_a_paused_candidate_is_killed_before_its_lock_expires() -> Resu
 }
 
 #[test]
+fn a_command_stops_its_own_workers_and_the_rest_gets_sigterm_after_it() -> Result<()> {
+    let data = Folder::new("locks-workers")?;
+    let node = sidecar("commands", &data)?;
+    // With `set -m`, the worker has a process group of its own.
+    let script = "set -m; (trap 'echo worker >>order; exit' TERM; : >started; sleep 60 & wait) & \
+                  trap 'sleep 0.5; echo command >>order; exit' TERM; : >ready; wait";
+    let line = ["lock", "run", "locks", "job", "--", "/bin/bash", "-c", script];
+    let mut holder = command(&node, &line)?.env("PATH", "/usr/bin:/bin").spawn()?;
+    until_file(&node, "started");
+    until_file(&node, "ready");
+
+    kill(Pid::from_raw(i32::try_from(holder.id())?), Signal::SIGTERM)?;
+    holder.wait()?;
+    let order = std::fs::read_to_string(node.home.join("order"))?;
+    ensure!(order == "command\nworker\n", "{order}");
+    Ok(())
+}
+
+#[test]
 fn a_command_that_never_gets_healthy_fails_and_frees_its_lock() -> Result<()> {
     let data = Folder::new("locks-unhealthy")?;
     let node = sidecar("commands", &data)?;

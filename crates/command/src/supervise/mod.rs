@@ -26,7 +26,7 @@ pub use liveness::{Hang, Liveness, LivenessProbe};
 pub use log_forwarding::{LogForwarder, Prefix};
 pub use memory::until_memory_exceeds;
 pub use open_files::{is_short_of_open_files, raise_open_files};
-pub use orphans::reap_orphans;
+pub use orphans::reap_orphans_if_first;
 pub use port_watch::{AppPort, wait_for_port};
 pub use process::{Command, ExitInfo, IfStopped, Process};
 pub use shim::{SHIM, exec};

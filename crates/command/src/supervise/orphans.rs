@@ -7,14 +7,22 @@ use nix::{
 };
 use outrigger_kernel::World;
 use outrigger_platform as platform;
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// A zombie that remains after this time is not being waited for by other code.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// If this is process 1, starts a task that reaps the orphans that it inherits.
+pub fn reap_orphans_if_first(world: Arc<dyn World>) {
+    if std::process::id() == 1 {
+        let spawner = Arc::clone(&world);
+        drop(spawner.spawn("orphans", Box::pin(async move { reap_orphans(&*world).await })));
+    }
+}
+
 /// Reaps the orphans that this process inherits, for as long as it runs.
-pub async fn reap_orphans(world: &dyn World) {
+async fn reap_orphans(world: &dyn World) {
     let Ok(mut ended) = signal(SignalKind::child()) else { return };
     loop {
         // Scan before the first signal too, since a child may have exited already.

@@ -229,15 +229,21 @@ impl Process {
 
     /// As [`Process::stop`], but for all its descendants, even in other groups. Each has the whole of `grace`, also when a
     /// wrapper such as `sh -c` ends at once. Returns when none of them is left.
+    ///
+    /// The other groups get SIGTERM only when its own has ended. A supervisor gives its children groups of their own in order
+    /// to decide itself when they stop.
     pub async fn stop_tree(&mut self, grace: Duration, if_stopped: IfStopped) -> ExitInfo {
         let timeout = self.world.sleep(grace);
+        // First, since a descendant in another group cannot be found once its parent has ended.
+        self.find_tree().await;
         let terminate = async {
-            // First, since a descendant in another group cannot be found once its parent has ended.
-            self.find_tree().await;
-            self.signal_tree(Signal::SIGTERM);
+            // A group that is gone already needs no signal.
+            let _ = killpg(self.group, Signal::SIGTERM);
             if if_stopped == IfStopped::Continue {
                 self.signal_tree(Signal::SIGCONT);
             }
+            self.until_own_group_is_gone().await;
+            self.signal_tree(Signal::SIGTERM);
             self.until_tree_is_gone(None).await;
         };
         tokio::select! {
@@ -264,6 +270,14 @@ impl Process {
         self.wait().await
     }
 
+    async fn until_own_group_is_gone(&mut self) {
+        let mut backoff = LoopBackoff::new(TREE_POLL_MIN, TREE_POLL_MAX);
+        while self.tree.groups.contains(&self.pid()) {
+            self.world.sleep(backoff.fail()).await;
+            self.find_tree().await;
+        }
+    }
+
     /// Waits until no process of the tree is left. Whatever is found meanwhile gets `signal`.
     async fn until_tree_is_gone(&mut self, signal: Option<Signal>) {
         let mut backoff = LoopBackoff::new(TREE_POLL_MIN, TREE_POLL_MAX);
@@ -280,6 +294,8 @@ impl Process {
     }
 
     async fn find_tree(&mut self) {
+        // This keeps the child's exit status. In process 1, `reap_orphans` takes a zombie that is left for long.
+        drop(self.child.try_wait());
         let groups = self.groups();
         if let Ok(tree) = spawn_blocking(move || ProcessTree::find(&groups)).await {
             self.tree = tree;

@@ -73,11 +73,7 @@ pub(crate) async fn run(
     world: Arc<TokioWorld>,
 ) -> Result<ExitCode, Failure> {
     let mut signals = Signals::install()?;
-    if std::process::id() == 1 {
-        let task_world = Arc::clone(&world);
-        let orphans = async move { supervise::reap_orphans(&*task_world).await };
-        drop(world.spawn("orphans", Box::pin(orphans)));
-    }
+    supervise::reap_orphans_if_first(Arc::clone(&world) as _);
     let pre_stop = pre_stop::Listener::bind(&options.environment)?;
     let watchdog = RuntimeWatchdog::start(&options.environment, Arc::clone(&world) as _)?;
 

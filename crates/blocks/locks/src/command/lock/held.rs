@@ -96,6 +96,7 @@ pub(super) async fn run(
     world: &Arc<TokioWorld>,
 ) -> Outcome {
     let mut signals = Signals::install()?;
+    supervise::reap_orphans_if_first(Arc::clone(world) as _);
     loop {
         let lock = tokio::select! {
             lock = holding.take(client, &**world) => lock?,
