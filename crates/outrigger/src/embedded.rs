@@ -82,6 +82,7 @@ async fn start(flags: &Flags) -> Result<lifecycle::StartedRuntime, Failure> {
         as_dapr: false,
         as_daprd: false,
         restart: false,
+        notifies_systemd: false,
         when_taken: WhenTaken::Forward,
     };
 

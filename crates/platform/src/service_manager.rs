@@ -10,6 +10,8 @@ use std::{
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 const TIMEOUT_VARIABLE: &str = "WATCHDOG_USEC";
 const PID_VARIABLE: &str = "WATCHDOG_PID";
+/// The process that systemd has started, since its version 248.
+const MAIN_PID_VARIABLE: &str = "SYSTEMD_EXEC_PID";
 
 /// The service manager that has started this process.
 #[derive(Debug)]
@@ -31,15 +33,22 @@ pub enum ServiceState {
 }
 
 impl ServiceManager {
-    /// The variables of the protocol. They are meant for this process, and not for its children.
+    /// The variables of the protocol. A process that notifies the manager keeps them from its children.
     pub const VARIABLES: [&str; 3] = [SOCKET_VARIABLE, TIMEOUT_VARIABLE, PID_VARIABLE];
 
     /// The manager that the environment names, if any. `variable` looks up a variable.
+    /// `None` also if the manager has started another process, such as a script: that one speaks for the service.
     ///
     /// # Errors
     /// If the manager's address is not that of a Unix socket, or no socket can be opened.
     pub fn find<'a>(variable: impl Fn(&str) -> Option<&'a str>) -> io::Result<Option<Self>> {
         let Some(name) = variable(SOCKET_VARIABLE) else { return Ok(None) };
+        let names_another =
+            |name: &str| variable(name).is_some_and(|pid| pid.parse() != Ok(std::process::id()));
+        if names_another(PID_VARIABLE) || names_another(MAIN_PID_VARIABLE) {
+            return Ok(None);
+        }
+
         let address = match name.strip_prefix('@') {
             Some(name) => abstract_address(name)?,
             None if name.starts_with('/') => SocketAddr::from_pathname(name)?,
@@ -48,13 +57,8 @@ impl ServiceManager {
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(true)?;
 
-        let is_watched =
-            variable(PID_VARIABLE).is_none_or(|pid| pid.parse() == Ok(std::process::id()));
         let micros = variable(TIMEOUT_VARIABLE).and_then(|micros| micros.parse::<u64>().ok());
-        let watchdog_timeout = match micros {
-            Some(micros @ 1..) if is_watched => Some(Duration::from_micros(micros)),
-            _ => None,
-        };
+        let watchdog_timeout = micros.filter(|micros| *micros > 0).map(Duration::from_micros);
         Ok(Some(Self { socket, address, watchdog_timeout }))
     }
 
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watchdog_of_another_process_is_not_ours() {
+    fn the_manager_of_another_process_is_not_ours() {
         let timeout = |micros: &str, pid: &str| {
             let variables =
                 [("NOTIFY_SOCKET", "/x"), ("WATCHDOG_USEC", micros), ("WATCHDOG_PID", pid)];
@@ -118,7 +122,9 @@ mod tests {
         };
         let own = std::process::id().to_string();
         assert_eq!(timeout("3000000", &own), Some(Duration::from_secs(3)));
-        assert_eq!(timeout("3000000", "0"), None);
         assert_eq!(timeout("0", &own), None);
+        for name in ["WATCHDOG_PID", "SYSTEMD_EXEC_PID"] {
+            assert!(find(&[("NOTIFY_SOCKET", "/x"), (name, "0")]).unwrap().is_none());
+        }
     }
 }

@@ -13,7 +13,7 @@ use nix::{
     unistd::Pid,
 };
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_platform::{ChildTie, GroupTie, ProcessTree, ServiceManager};
+use outrigger_platform::{ChildTie, GroupTie, ProcessTree};
 use outrigger_resilience::LoopBackoff;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -106,7 +106,7 @@ pub struct Process {
 
 impl Process {
     /// Starts `command` as an app: without the tokens of operators and hosts, its output going to `log`.
-    /// It does not inherit the variables `withheld`, nor those of this process's service manager.
+    /// It does not inherit the variables `withheld`.
     ///
     /// # Errors
     /// When the folder or the program does not exist or may not be run.
@@ -117,8 +117,7 @@ impl Process {
         world: Arc<dyn World>,
     ) -> Result<Self, Failure> {
         let streams = [Stdio::null(), Stdio::piped(), Stdio::piped()];
-        let withheld = withheld.iter().map(String::as_str).chain(ServiceManager::VARIABLES);
-        Self::begin(command, &Vec::from_iter(withheld), log, world, streams)
+        Self::begin(command, withheld, log, world, streams)
     }
 
     /// Starts `command` with this process's output, and with its input unless that is a terminal, which only the
@@ -140,7 +139,7 @@ impl Process {
 
     fn begin(
         command: &Command,
-        withheld: &[&str],
+        withheld: &[String],
         log: Arc<LogForwarder>,
         world: Arc<dyn World>,
         [input, output, errors]: [Stdio; 3],

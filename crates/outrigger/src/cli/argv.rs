@@ -66,10 +66,11 @@ struct RunFlag {
     takes_value: bool,
 }
 
-const RUN_FLAGS: [RunFlag; 4] = [
+const RUN_FLAGS: [RunFlag; 5] = [
     RunFlag { long: "run-file", short: Some('f'), takes_value: true },
     RunFlag { long: "settings", short: None, takes_value: true },
     RunFlag { long: "restart", short: None, takes_value: false },
+    RunFlag { long: "notify-systemd", short: None, takes_value: false },
     RunFlag { long: "help", short: Some('h'), takes_value: false },
 ];
 

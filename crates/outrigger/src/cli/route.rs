@@ -71,6 +71,7 @@ pub(super) async fn serve(args: GatewayArgs, context: Context) -> Outcome {
         as_dapr: false,
         as_daprd: false,
         restart: false,
+        notifies_systemd: true,
         when_taken: WhenTaken::Fail,
     };
     sidecar::serve(launch, options, &log, &layers, context.world).await

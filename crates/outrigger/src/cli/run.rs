@@ -22,6 +22,9 @@ pub(super) struct RunArgs {
     /// Start an app again when it ends unexpectedly.
     #[arg(long)]
     restart: bool,
+    /// Send readiness and keep-alive messages to systemd, instead of leaving that to the apps.
+    #[arg(long)]
+    notify_systemd: bool,
     #[command(flatten)]
     pub(super) flags: Flags,
     /// The app's command line.
@@ -66,6 +69,8 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
         }
     }
 
+    // systemd cannot tell the senders of a unit apart, so the runtime's messages would hide that an app is not ready, or hangs.
+    let starts_apps = launch.apps.iter().any(|app| app.command.is_some());
     let options = RunOptions {
         line: context.line,
         environment: context.environment,
@@ -73,6 +78,7 @@ pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
         as_dapr,
         as_daprd: false,
         restart: args.restart,
+        notifies_systemd: args.notify_systemd || !starts_apps,
         when_taken: WhenTaken::Forward,
     };
     serve(launch, options, &log, &layers, context.world).await

@@ -75,6 +75,7 @@ pub(super) async fn run(args: SidecarArgs, context: Context, commit: Option<&str
         as_dapr: false,
         as_daprd,
         restart: false,
+        notifies_systemd: true,
         when_taken: WhenTaken::Fail,
     };
     serve(launch, options, &log, &layers, context.world).await

@@ -59,6 +59,8 @@ pub(crate) struct RunOptions {
     pub(crate) as_daprd: bool,
     /// Whether apps that end unexpectedly are started again.
     pub(crate) restart: bool,
+    /// Whether the runtime notifies systemd. Otherwise its apps inherit the means to do that.
+    pub(crate) notifies_systemd: bool,
     /// What to do when a port is taken.
     pub(crate) when_taken: WhenTaken,
 }
@@ -75,7 +77,7 @@ pub(crate) async fn run(
     let mut signals = Signals::install()?;
     supervise::reap_orphans_if_first(Arc::clone(&world) as _);
     let pre_stop = pre_stop::Listener::bind(&options.environment)?;
-    let watchdog = RuntimeWatchdog::start(&options.environment, Arc::clone(&world) as _)?;
+    let watchdog = RuntimeWatchdog::start(&options, Arc::clone(&world) as _)?;
 
     // A standby waits in its start for as long as all is well, so its stop is no failure.
     let may_stop_early = options.as_daprd || matches!(launch.node.data, DataLocation::Database(_));

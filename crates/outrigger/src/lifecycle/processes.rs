@@ -14,6 +14,7 @@ use outrigger_command::{
 };
 use outrigger_kernel::{TokioWorld, World};
 use outrigger_node::{Node, Sidecar};
+use outrigger_platform::ServiceManager;
 use outrigger_settings::{catalogue::withheld_variables, watchdog::WatchdogSettings};
 use outrigger_telemetry::logging::NOTICE;
 use std::{
@@ -56,6 +57,11 @@ impl Processes {
         let width = apps.iter().map(|app| app.settings.id.len()).max().unwrap_or_default();
         let mut slots = Vec::with_capacity(apps.len());
         let mut started = 0;
+        let mut withheld = withheld_variables();
+        if options.notifies_systemd {
+            withheld.extend(ServiceManager::VARIABLES.map(str::to_owned));
+        }
+
         for (index, (app, sidecar)) in apps.iter().zip(sidecars).enumerate() {
             let slot = AppSlot {
                 sidecar: Arc::clone(sidecar),
@@ -84,18 +90,15 @@ impl Processes {
 
             let log = log(app, prefix(index, width, launch, options), &**world)?;
             let command = with_environment(command, app, sidecar);
-            let process = Process::start(
-                &command,
-                &withheld_variables(),
-                Arc::clone(&log),
-                Arc::clone(world) as _,
-            )?;
+            let process =
+                Process::start(&command, &withheld, Arc::clone(&log), Arc::clone(world) as _)?;
             slot.pid.store(process.pid(), Ordering::Release);
             describe(sidecar, &command.line, process.pid());
             started += 1;
 
             let supervisor = Supervisor {
                 command,
+                withheld: withheld.clone(),
                 log,
                 stop: slot.stop.subscribe(),
                 slot,

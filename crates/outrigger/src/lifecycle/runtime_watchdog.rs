@@ -3,7 +3,8 @@
 //! A thread gives the executor one small task after another. The task needs only a worker and a timer, so an outage of the
 //! store or of a component is no stall.
 
-use outrigger_command::{Environment, failure::Failure};
+use super::RunOptions;
+use outrigger_command::failure::Failure;
 use outrigger_kernel::World;
 use outrigger_node::Sidecar;
 use outrigger_platform::{ServiceManager, ServiceState};
@@ -41,11 +42,8 @@ struct Shared {
 
 impl RuntimeWatchdog {
     /// Starts the thread. Call it before the runtime starts: systemd expects keep-alive messages during a long start too.
-    pub(super) fn start(environment: &Environment, world: Arc<dyn World>) -> Result<Self, Failure> {
-        let manager = ServiceManager::find(|name| environment.get(name)).unwrap_or_else(|error| {
-            tracing::warn!(target: NOTICE, "NOTIFY_SOCKET cannot be used, so the service manager is not notified: {error}");
-            None
-        });
+    pub(super) fn start(options: &RunOptions, world: Arc<dyn World>) -> Result<Self, Failure> {
+        let manager = manager_to_notify(options);
         let shared = Arc::new(Shared { manager, hosts: Mutex::default() });
         let (running, ended) = mpsc::sync_channel(0);
 
@@ -68,6 +66,20 @@ impl RuntimeWatchdog {
     pub(super) fn stopping(&self) {
         self.shared.notify(ServiceState::Stopping);
     }
+}
+
+fn manager_to_notify(options: &RunOptions) -> Option<ServiceManager> {
+    match ServiceManager::find(|name| options.environment.get(name)) {
+        Ok(manager) if options.notifies_systemd => return manager,
+        Ok(Some(_)) => {
+            tracing::warn!(target: NOTICE, "systemd may wait for notifications; if your app sends none, add --notify-systemd");
+        }
+        Err(error) if options.notifies_systemd => {
+            tracing::warn!(target: NOTICE, "NOTIFY_SOCKET cannot be used, so the service manager is not notified: {error}");
+        }
+        Ok(None) | Err(_) => {}
+    }
+    None
 }
 
 impl Shared {

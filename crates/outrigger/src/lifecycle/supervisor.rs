@@ -8,7 +8,7 @@ use outrigger_command::{
 use outrigger_kernel::{Deadline, TokioWorld, World};
 use outrigger_node::{Node, Sidecar};
 use outrigger_server::{RestartReason, note_restart, report_restart};
-use outrigger_settings::{catalogue::withheld_variables, watchdog::WatchdogSettings};
+use outrigger_settings::watchdog::WatchdogSettings;
 use outrigger_telemetry::logging::NOTICE;
 use outrigger_work::LoopBackoff;
 use std::{
@@ -83,6 +83,8 @@ impl AppSlot {
 /// Runs the process of one app, and starts it again.
 pub(super) struct Supervisor {
     pub(super) command: Command,
+    /// The variables that the app does not inherit.
+    pub(super) withheld: Vec<String>,
     pub(super) log: Arc<LogForwarder>,
     pub(super) slot: AppSlot,
     /// Whether an app that has exited by itself is started again.
@@ -206,7 +208,7 @@ impl Supervisor {
 
             let log = Arc::clone(&self.log);
             let world = Arc::clone(&self.world) as _;
-            match Process::start(&self.command, &withheld_variables(), log, world) {
+            match Process::start(&self.command, &self.withheld, log, world) {
                 Ok(process) => return Some(process),
                 Err(failure) => {
                     tracing::error!(target: NOTICE, "{failure}");

@@ -121,7 +121,8 @@ fn systemd_hears_from_the_runtime_and_not_from_its_app() {
     };
 
     let script = "echo \"inherited [$NOTIFY_SOCKET$WATCHDOG_USEC]\"; exec sleep 600";
-    let mut command = sandbox.command(&quiet("0", &["--ephemeral", "--", "sh", "-c", script]));
+    let mut command = sandbox
+        .command(&quiet("0", &["--ephemeral", "--notify-systemd", "--", "sh", "-c", script]));
     command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "1000000");
     let mut running = start(command);
     until("READY=1");
@@ -131,4 +132,25 @@ fn systemd_hears_from_the_runtime_and_not_from_its_app() {
     running.signal(Signal::SIGTERM);
     until("STOPPING=1");
     assert_eq!(running.end().0, 0);
+}
+
+#[test]
+fn by_default_systemd_hears_only_from_the_app() {
+    let sandbox = Sandbox::new();
+    let path = sandbox.path().join("notify");
+    let systemd = UnixDatagram::bind(&path).unwrap();
+    let script = "import os, socket\n\
+                  sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)\n\
+                  sender.sendto(b'STATUS=app', os.environ['NOTIFY_SOCKET'])\n";
+    let mut command = sandbox.command(&quiet("0", &["--ephemeral", "--", "python3", "-c", script]));
+    command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "40000");
+    let mut running = start(command);
+    running.until("add --notify-systemd");
+    assert_eq!(running.end().0, 0);
+
+    systemd.set_nonblocking(true).unwrap();
+    let mut message = [0; 64];
+    let length = systemd.recv(&mut message).unwrap();
+    assert_eq!(&message[..length], b"STATUS=app");
+    assert!(systemd.recv(&mut message).is_err(), "the runtime has sent a message too");
 }
