@@ -5,7 +5,6 @@ use crate::{launch, lifecycle::RunOptions};
 use outrigger_command::{
     Context, Outcome, ProgramName,
     dapr_output::{self, Mark},
-    failure::{Exit, Failure},
     output,
 };
 use outrigger_node::Notice;
@@ -28,19 +27,11 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     pub(super) flags: Flags,
     /// The app's command line.
-    #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     command: Vec<String>,
 }
 
 pub(super) async fn run(args: RunArgs, context: Context) -> Outcome {
-    // Everything from the first unknown word on is the app's command, so a leading flag is a misspelt flag of `run`.
-    if let Some(flag) = args.command.first().filter(|word| word.starts_with('-')) {
-        return Err(Failure::new("OUTR-0001", Exit::Usage, format!("there is no flag {flag}"))
-            .help(
-                "`outrigger run --help` lists the flags; the app's command line comes after `--`",
-            ));
-    }
-
     let (mut layers, _) = args.flags.layers_in(&context)?;
     let as_dapr = context.name == ProgramName::Dapr;
     let launch = match &args.run_file {
@@ -93,4 +84,26 @@ fn ignored_flags(flags: &[String], as_dapr: bool) -> Notice {
     let flags = flags.join(", --");
     let text = format!("--{flags}: no effect here, since a run file sets it for each app");
     Notice { code: Some("OUTR-0025"), text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RunArgs;
+    use clap::{Args, Command, FromArgMatches, error::ErrorKind};
+
+    fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
+        RunArgs::augment_args(Command::new("run")).try_get_matches_from(line.split(' '))
+    }
+
+    #[test]
+    fn a_short_flag_may_have_its_value_attached() {
+        let matches = parse("run -G=0 -H3501 -M -1 python3 -m app --app-id x").unwrap();
+        for (key, value) in [("grpc.port", "0"), ("http.port", "3501"), ("metrics.port", "-1")] {
+            assert_eq!(matches.get_one::<String>(key).unwrap(), value);
+        }
+        let command = RunArgs::from_arg_matches(&matches).unwrap().command;
+        assert_eq!(command, ["python3", "-m", "app", "--app-id", "x"]);
+
+        assert_eq!(parse("run --ap-id x app").unwrap_err().kind(), ErrorKind::UnknownArgument);
+    }
 }
