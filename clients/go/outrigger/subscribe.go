@@ -12,6 +12,8 @@ const (
 	generationPrefix = "outrigger-generation:"
 
 	metadataConsumerID = "consumerID"
+	// In the app's group, a handler with a consumer id would not find the duplicates that it has recorded without one.
+	metadataRequireConsumerID = "requireConsumerID"
 
 	verdictSuccess = "SUCCESS"
 	verdictDrop    = "DROP"
@@ -48,7 +50,9 @@ func WithDeadLetterTopic(topic string) SubscribeOption {
 
 // WithConsumerID gives the handler a consumer group of its own, so that a topic can have several handlers.
 func WithConsumerID(id string) SubscribeOption {
-	return func(s *subscription) { s.Metadata = map[string]string{metadataConsumerID: id} }
+	return func(s *subscription) {
+		s.Metadata = map[string]string{metadataConsumerID: id, metadataRequireConsumerID: "true"}
+	}
 }
 
 // Subscribe handles each event of a topic in one transaction, and a duplicate within a week has no effect.

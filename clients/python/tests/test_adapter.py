@@ -171,7 +171,7 @@ def test_each_handler_applies_an_event_of_each_topic_once(
 
     http = TestClient(app)
     invoice, mail, audit = http.get("/dapr/subscribe").json()
-    assert mail["metadata"] == {"consumerID": "mail"}
+    assert mail["metadata"] == {"consumerID": "mail", "requireConsumerID": "true"}
     for subscription, topic in [(invoice, "eu"), (mail, "eu"), (audit, "eu"), (audit, "us")] * 2:
         http.post(subscription["route"], json={"id": "1", "topic": f"orders.{topic}", "data": 5})
     for key in ["invoice orders.eu", "mail orders.eu", "audit orders.eu", "audit orders.us"]:

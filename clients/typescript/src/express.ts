@@ -169,7 +169,8 @@ export class Service {
     const route = `/dapr/events/${identity(...names)}`;
     if (this.#subscriptions.has(route))
       throw new OutriggerError(`the topic ${topic} already has a handler; use another consumerId`);
-    const metadata = consumerId ? { consumerID: consumerId } : undefined;
+    // In the app's group, it would not find the duplicates that it has recorded so far.
+    const metadata = consumerId ? { consumerID: consumerId, requireConsumerID: "true" } : undefined;
     this.#subscriptions.set(route, { pubsubname: pubsub, topic, route, deadLetterTopic, metadata });
     const deliveries = new Deliveries(this.client, pubsub, topic, consumerId);
     this.app.post(route, async (request, response) => {

@@ -184,7 +184,8 @@ class Outrigger:
         self._add_route("POST", route, deliver)
         subscription: dict[str, Any] = {"pubsubname": pubsub, "topic": topic, "route": route}
         if consumer_id:
-            subscription["metadata"] = {"consumerID": consumer_id}
+            # In the app's group, it would not find the duplicates that it has recorded so far.
+            subscription["metadata"] = {"consumerID": consumer_id, "requireConsumerID": "true"}
         self._subscriptions.append(subscription)
         return subscription
 
