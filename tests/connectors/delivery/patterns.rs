@@ -60,6 +60,41 @@ fn on_kafka() -> Result<()> {
 }
 
 #[test]
+fn on_redis_a_second_handler_waits_until_the_component_allows_its_group() -> Result<()> {
+    let source = Source::Redis;
+    let topics = source.create_topics("handlers")?;
+    let listed = json!([
+        {"pubsubname": "pubsub", "topic": topics.events, "route": "/on/invoice"},
+        {
+            "pubsubname": "pubsub",
+            "topic": topics.events,
+            "route": "/on/mail",
+            "metadata": {"consumerID": "mail"},
+        },
+    ]);
+    let app = App::start(move |incoming| match &*incoming.path {
+        "/dapr/subscribe" => Reply::json(&listed),
+        _ => Reply::verdict("SUCCESS"),
+    })?;
+    let launch = |entries: &[(&str, &str)]| -> Result<Node> {
+        let start = Start::sidecar("shop").app_port(app.port).flag("--components", "real");
+        start.resource("pubsub.yaml", &source.component(&topics, entries)?).launch()
+    };
+
+    let node = launch(&[])?;
+    until_shown(&node, "/v1.0-alpha1/problems", "add mail to allowedConsumerIDs");
+    post(&node, &format!("/v1.0/publish/pubsub/{}", topics.events), &json!(7))?;
+    wait::within(wait::SOON, "the first handler", || app.bodies("/on/invoice").pop());
+    assert!(app.bodies("/on/mail").is_empty());
+    drop(node);
+
+    // A new group of Redis begins with the oldest event.
+    let _node = launch(&[("allowedConsumerIDs", "mail")])?;
+    wait::within(wait::SOON, "the second handler", || app.bodies("/on/mail").pop());
+    Ok(())
+}
+
+#[test]
 fn redis_refuses_a_pattern_with_the_reason() -> Result<()> {
     let (_app, node) = start(Source::Redis, "unpatterned")?;
     until_shown(&node, "/v1.0-alpha1/problems", "cannot serve a pattern");

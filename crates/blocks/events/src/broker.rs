@@ -9,7 +9,7 @@ use crate::{
     dispatch::DispatchContext,
     dispatchers::Dispatchers,
     error::{PublishError, StoreError, SubscribeError},
-    groups::{component::ComponentGroups, forget::forget, temporary::TemporaryGroups},
+    groups::{claim::last_claim, component::ComponentGroups, forget::forget, temporary::TemporaryGroups},
     kept_topics::KeptTopics,
     member,
     message::NewMessage,
@@ -23,12 +23,12 @@ use crate::{
     subscribe::subscribe_here,
     subscription::SubscribeOptions,
     sweep::Sweeper,
-    tables::{Protection, TOPICS},
+    tables::{GroupKeys, Protection, TOPICS},
     topic_limits::TopicLimits,
 };
 use outrigger_calls::Directory;
 use outrigger_kernel::{BoxFuture, Deadline, StorageName, TaskHandle, World};
-use outrigger_keyspace::{Space, Stamp, Write};
+use outrigger_keyspace::{Level, Space, Stamp, Write};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -289,6 +289,25 @@ impl Broker {
                 subscribe_here(context, context.subscriber(options, consumer, None), None).await
             }
         }
+    }
+
+    /// Whether a subscription of `app` to `topic` as the group `named` would leave its position in the group `present` behind.
+    pub(crate) async fn would_leave(
+        &self,
+        topic: &str,
+        app: &StorageName,
+        present: &str,
+        named: &str,
+    ) -> Result<bool, StoreError> {
+        let snapshot = self.space.snapshot(Level::Linearizable).await?;
+        let claim = last_claim(&*snapshot, &GroupKeys::new(&self.name, topic, named)).await?;
+        if claim.is_some_and(|claim| claim.app == app.as_str()) {
+            return Ok(false);
+        }
+
+        // A temporary group is new at each start. It is there to give every runtime every event, which `named` would end.
+        let registration = GroupKeys::new(&self.name, topic, present).group;
+        Ok(self.temporary_groups.contains(present) || snapshot.get(&registration).await?.is_some())
     }
 
     /// Ends all subscriptions as [`SubscriptionHandle::stop`] does, and refuses new ones. Publishing still works.

@@ -84,6 +84,7 @@ const STATE: &[MetadataKey] = &[
 
 const PUBSUB: &[MetadataKey] = &[
     used("consumerID", "the consumer group; the app id by default"),
+    used("allowedConsumerIDs", "the groups that subscriptions may name as their own `consumerID`"),
     used("publishingScopes subscriptionScopes", "which app may use which topics"),
     used("allowedTopics protectedTopics", "the only topics there are, and those that need a scope"),
     embedded(

@@ -188,6 +188,7 @@ fn components(app_id: &str, world: &Arc<dyn World>) -> Components {
             broker: Broker::open(space.clone(), name, BrokerSettings::default()).into(),
             scopes,
             consumer_group: app_id.to_owned(),
+            allowed_consumer_ids: Default::default(),
             outbound: ComponentPolicy::default(),
             inbound: Policy::default(),
             policies: Vec::new(),

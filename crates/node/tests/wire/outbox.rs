@@ -97,6 +97,7 @@ async fn node(
         broker: Arc::clone(&broker).into(),
         scopes: components.of::<PubsubComponent>()["pubsub"].scopes.clone(),
         consumer_group: "g".to_owned(),
+        allowed_consumer_ids: Default::default(),
         outbound: ComponentPolicy::default(),
         inbound: outrigger_resilience::Policy::default(),
         policies: Vec::new(),

@@ -10,6 +10,9 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 /// The capabilities of every pub/sub component.
 pub const CAPABILITIES: &[&str] = &["MESSAGE_TTL", "BULK_PUBSUB"];
 
+/// The setting that lists the groups which subscriptions may name.
+pub(super) const ALLOWED_CONSUMER_IDS: &str = "allowedConsumerIDs";
+
 /// A pub/sub component: a broker and its settings.
 pub struct PubsubComponent {
     /// The component's name.
@@ -22,6 +25,8 @@ pub struct PubsubComponent {
     pub streams: BTreeSet<String>,
     /// The consumer group: `consumerID`, or the app's id.
     pub consumer_group: String,
+    /// The other groups that a subscription may name as its `consumerID`, even if it leaves `consumer_group` by that.
+    pub allowed_consumer_ids: BTreeSet<String>,
     /// The app that has the component.
     pub app: StorageName,
     /// `components.<name>.outbound`.
@@ -89,6 +94,16 @@ impl PubsubComponent {
                 Err(DeadLetterTopicHoldsStreams { topic: topic.to_owned() })
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Whether the broker takes `group` for the component's own. Some brokers have only one group.
+    pub(super) fn is_own_group(&self, group: &str) -> bool {
+        match &self.broker {
+            AnyBroker::Embedded(_) => group == self.consumer_group,
+            AnyBroker::External(external) => {
+                external.broker.group(group) == external.broker.group(&self.consumer_group)
+            }
         }
     }
 

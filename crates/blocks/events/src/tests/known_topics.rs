@@ -62,6 +62,7 @@ fn host(setup: &Setup, broker: &Arc<Broker>, outbound: Policy) -> Arc<Host> {
         broker: Arc::clone(broker).into(),
         scopes: TopicScopes::default(),
         consumer_group: "app".to_owned(),
+        allowed_consumer_ids: Default::default(),
         outbound: ComponentPolicy::new(outbound),
         inbound: Policy::default(),
         policies: Vec::new(),

@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `subscriptions.rs`, `desired.rs`, `reconciler.rs` | the desired subscriptions, and the task that applies them |
 //! | `subscription.rs` | the definition of a subscription, and its retry defaults |
+//! | `consumer_ids.rs` | whether a subscription gets the consumer group that it names |
 //! | `refusal.rs` | why a subscription is not opened |
 //! | `patterns.rs`, `pattern_stream.rs`, `topic_search.rs` | topic patterns: for routes, for streams, and finding their topics |
 //! | `discovery.rs` | asking the app for its subscriptions |
@@ -40,6 +41,7 @@
 mod absence;
 mod app_consumer;
 mod batch;
+mod consumer_ids;
 mod delivery;
 mod desired;
 mod discovery;

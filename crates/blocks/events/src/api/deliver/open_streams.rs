@@ -41,7 +41,7 @@ pub(crate) enum StreamRefused {
     /// It names no topic.
     #[error("the topic is missing")]
     NoTopic,
-    /// The pattern or the dead-letter topic cannot be used.
+    /// The pattern, the `consumerID` or the dead-letter topic cannot be used.
     #[error("{0}")]
     Invalid(String),
     /// The component's scopes do not let the app subscribe to the topic.

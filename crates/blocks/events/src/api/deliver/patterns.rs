@@ -3,6 +3,7 @@
 //! A pattern becomes one ordinary subscription for each of its topics, so scopes, order, bulks and dead letters need no rule for it.
 
 use super::{
+    consumer_ids::Decided,
     delivery::Context,
     subscription::{Key, Kind, Refusals, Subscription, is_same, note_refusal},
     target::DeliveryTarget,
@@ -18,13 +19,13 @@ use std::{
     sync::Arc,
 };
 
-const SHARES_GROUP: &str = "another subscription reads this topic as the same consumer group: give each its own consumerID, on a component that allows several groups";
+const SHARES_GROUP: &str = "another subscription reads this topic as the same consumer group: give each its own consumerID";
 
 /// The patterns of one app, and the searches for their topics.
 #[derive(Default)]
 pub(super) struct Patterns {
     searches: BTreeMap<Key, Search>,
-    /// What the app has asked for, and is not opened as it is: patterns, and subscriptions whose group another one has.
+    /// What the app has asked for, and is not opened as it is: patterns, and subscriptions that cannot have their group.
     unopened: Vec<Arc<Subscription>>,
     /// Why some of those get no events, or not all.
     pub(super) refusals: Refusals,
@@ -42,7 +43,7 @@ impl Patterns {
     /// The subscriptions to open for those that are `asked` for, with the topics that are known by now.
     pub(super) fn expand(
         &mut self,
-        asked: Vec<Arc<Subscription>>,
+        asked: Decided,
         components: &Components,
         target: &DeliveryTarget,
     ) -> Vec<Arc<Subscription>> {
@@ -51,11 +52,15 @@ impl Patterns {
         let mut patterns = Vec::new();
         self.unopened.clear();
         self.unlisted.clear();
+        for (subscription, why) in asked.refused {
+            reasons.insert(subscription.key(), why.to_string());
+            self.unopened.push(subscription);
+        }
 
         // Each subscription as it is opened, and as it was asked for.
         let mut by_name: Vec<(Arc<Subscription>, Arc<Subscription>)> = Vec::new();
         let mut places = BTreeMap::new();
-        for subscription in asked {
+        for subscription in asked.accepted {
             let opened = match components.get(&*subscription.pubsub) {
                 Some(component) if subscription.is_pattern() => {
                     patterns.push((subscription, component));

@@ -15,6 +15,7 @@
 use super::{
     absence::Absence,
     app_consumer::AppConsumer,
+    consumer_ids::ConsumerIds,
     desired::{Desired, Progress, Shared, Stage},
     discovery::{self, NoList},
     grpc_app::GrpcApp,
@@ -73,6 +74,7 @@ pub(crate) struct Reconciler {
     /// The leaving subscriptions whose successors wait for them.
     handovers: BTreeMap<Key, Handover>,
     refusals: Refusals,
+    consumer_ids: ConsumerIds,
     patterns: Patterns,
     /// Starts another pass while a subscription has failed to open, or waits for its predecessor.
     retry_timer: Option<BoxFuture<'static, ()>>,
@@ -142,6 +144,7 @@ impl Reconciler {
             leaving: FuturesUnordered::new(),
             handovers: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            consumer_ids: ConsumerIds::default(),
             patterns: Patterns::default(),
             retry_timer: None,
         }
@@ -227,6 +230,9 @@ impl Reconciler {
             return self.app.listens && !expects_list;
         };
         let asked = merge(&desired.declared, programmatic);
+        let world = &*self.shared.target.world;
+        let asked = self.consumer_ids.decide(asked, &desired.components, world).await;
+        let mut failed = asked.is_provisional();
         let wanted = self.patterns.expand(asked, &desired.components, &self.shared.target);
         self.end_unwanted(&wanted, desired);
 
@@ -253,11 +259,10 @@ impl Reconciler {
             self.end_external();
         }
 
-        let mut failed = false;
         if !held_back {
             let to_retry = self.serve(&to_serve, desired, &channel).await;
             self.note_subscribed(desired, &to_retry);
-            failed = !to_retry.is_empty();
+            failed |= !to_retry.is_empty();
         }
 
         let awaits_handover = !held_back && !self.handovers.is_empty();
@@ -650,6 +655,7 @@ impl Reconciler {
     /// Ends all subscriptions, and forgets the app: the next process that listens may be a different one.
     async fn stop_all(&mut self, grace: Duration) {
         self.app = App::default();
+        self.consumer_ids = ConsumerIds::default();
         self.patterns = Patterns::default();
         self.shared.set_discovery_failure(None);
         self.retry_timer = None;

@@ -17,6 +17,7 @@
 //! [`interruptions`](super::interruptions).
 
 use super::{
+    consumer_ids::{NoEffect, decide_for_stream},
     open_streams::{
         ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, until_ended,
     },
@@ -63,13 +64,18 @@ pub(super) async fn begin_stream(
         dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
         ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
     };
-    let subscription = asked.for_component(&component);
     // The scopes apply to each topic of a pattern, once it is found.
-    if !subscription.is_pattern() && !component.can_subscribe(&target.app_id, &opening.topic) {
+    if !asked.is_pattern() && !component.can_subscribe(&target.app_id, &opening.topic) {
         let app_id = Arc::clone(&target.app_id);
         let pubsub = Arc::clone(&component.name);
         return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
     }
+
+    let subscription = match decide_for_stream(asked, &component, &*target.world).await {
+        Ok(decided) => decided.for_component(&component),
+        Err(NoEffect::Unknown(error)) => return Err(StreamRefused::Broker(error.into())),
+        Err(why) => return Err(StreamRefused::Invalid(why.to_string())),
+    };
 
     let spawn = |guard, topic| {
         let serving = serve_once_released(guard, topic, target.clone());

@@ -196,19 +196,24 @@ impl Subscription {
             None if self.is_pattern() => format!("{own_group}--{}", self.topic),
             None => return self.clone(),
         };
-        let is_own_group = match &component.broker {
-            AnyBroker::Embedded(_) => group == own_group,
-            AnyBroker::External(external) => {
-                external.broker.group(&group) == external.broker.group(own_group)
-            }
-        };
 
-        let mut metadata = self.metadata.clone();
-        metadata.retain(|name, _| !name.eq_ignore_ascii_case(CONSUMER_ID));
-        if !is_own_group {
-            metadata.insert(CONSUMER_ID.to_owned(), group);
+        let mut resolved = self.without_consumer_id();
+        if !component.is_own_group(&group) {
+            resolved.metadata.insert(CONSUMER_ID.to_owned(), group);
         }
-        Self { metadata, ..self.clone() }
+        resolved
+    }
+
+    /// Whether it is to one topic, and has another `consumerID` than `component`.
+    pub(crate) fn names_other_group(&self, component: &PubsubComponent) -> bool {
+        self.group(component) != component.consumer_group && !self.is_pattern()
+    }
+
+    /// The same subscription without a group of its own.
+    pub(crate) fn without_consumer_id(&self) -> Self {
+        let mut stripped = self.clone();
+        stripped.metadata.retain(|name, _| !name.eq_ignore_ascii_case(CONSUMER_ID));
+        stripped
     }
 
     /// The subscription to one `topic` of this pattern.
@@ -314,6 +319,7 @@ pub(crate) fn is_same(old: &Arc<PubsubComponent>, new: &Arc<PubsubComponent>) ->
 pub(crate) fn is_alike(old: &PubsubComponent, new: &PubsubComponent) -> bool {
     old.scopes == new.scopes
         && old.consumer_group == new.consumer_group
+        && old.allowed_consumer_ids == new.allowed_consumer_ids
         && old.inbound == new.inbound
         && old.max_in_flight == new.max_in_flight
 }

@@ -5,7 +5,7 @@ mod topic_limits;
 mod unconnected;
 
 use super::{
-    PUBSUB_CAPABILITIES, PubsubComponent, leftovers,
+    PUBSUB_CAPABILITIES, PubsubComponent, component::ALLOWED_CONSUMER_IDS, leftovers,
     protections::{STORE_PROTECTIONS, StoresProtections},
     subscriber_wait,
 };
@@ -57,9 +57,10 @@ impl Factory for PubsubFactory {
     }
 
     fn prepare_for_plugin(&self, settings: &mut BTreeMap<String, String>, app_id: &str) {
-        // A change of this entry must not reconnect the component, which MQTT would refuse.
-        settings
-            .retain(|name, _| !name.eq_ignore_ascii_case(subscriber_wait::WAIT_FOR_SUBSCRIBERS));
+        // A change of these entries must not reconnect the component, which MQTT would refuse.
+        for own in [subscriber_wait::WAIT_FOR_SUBSCRIBERS, ALLOWED_CONSUMER_IDS] {
+            settings.retain(|name, _| !name.eq_ignore_ascii_case(own));
+        }
         // As in Dapr, the consumer group defaults to the app id.
         let group = settings.entry("consumerID".to_owned()).or_default();
         if group.trim().is_empty() {
@@ -90,7 +91,7 @@ impl Factory for PubsubFactory {
             (named, external_broker(assembly, spec, opened, group)?)
         } else {
             note_sharing(assembly, spec)?;
-            streams.extend(retention::topics(settings, "streams"));
+            streams.extend(retention::names(settings, "streams"));
             let broker = retention::embedded_broker(assembly, spec, group)?;
             topic_limits::set_on_use(assembly, &broker, limits);
             (in_flight, broker.into())
@@ -103,6 +104,7 @@ impl Factory for PubsubFactory {
             streams,
             broker,
             consumer_group: group.to_owned(),
+            allowed_consumer_ids: retention::names(settings, ALLOWED_CONSUMER_IDS).collect(),
             outbound: assembly.policy(name, ComponentBlock::Pubsub, Direction::Outbound)?,
             inbound: assembly.runtime.policy(name, ComponentBlock::Pubsub, Direction::Inbound)?,
             policies: assembly.built.resiliencies.clone(),

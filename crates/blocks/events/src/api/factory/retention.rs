@@ -108,7 +108,7 @@ fn handled_retention(settings: &Settings<'_>) -> Result<KeepHandled, Issue> {
         time: time.unwrap_or(forever),
         messages,
         bytes,
-        newest_of: topics(settings, "keepNewest").collect(),
+        newest_of: names(settings, "keepNewest").collect(),
     })
 }
 
@@ -123,8 +123,8 @@ fn dead_letter_retention(settings: &Settings<'_>) -> Result<Option<Duration>, Is
     }
 }
 
-/// The topics that the setting `name` lists.
-pub(super) fn topics(settings: &Settings<'_>, name: &'static str) -> impl Iterator<Item = String> {
-    let topics = settings.text(name).unwrap_or_default().split(',').map(str::trim);
-    topics.filter(|topic| !topic.is_empty()).map(str::to_owned)
+/// The names that the setting `name` lists.
+pub(super) fn names(settings: &Settings<'_>, name: &'static str) -> impl Iterator<Item = String> {
+    let listed = settings.text(name).unwrap_or_default().split(',').map(str::trim);
+    listed.filter(|one| !one.is_empty()).map(str::to_owned)
 }

@@ -10,6 +10,7 @@ mod http;
 mod http_server;
 mod in_flight;
 mod opening;
+mod consumer_ids;
 mod patterns;
 mod serving;
 mod streams;
@@ -78,6 +79,7 @@ impl Fixture {
             broker: broker.into(),
             scopes: resources::TopicScopes::default(),
             consumer_group: "app".to_owned(),
+            allowed_consumer_ids: Default::default(),
             outbound: ComponentPolicy::default(),
             inbound: Policy::default(),
             policies: vec!["rules".to_owned()],
@@ -106,6 +108,7 @@ impl Fixture {
             broker: old.broker.clone(),
             scopes: old.scopes.clone(),
             consumer_group: old.consumer_group.clone(),
+            allowed_consumer_ids: old.allowed_consumer_ids.clone(),
             outbound: ComponentPolicy::default(),
             inbound: old.inbound.clone(),
             policies: old.policies.clone(),
