@@ -282,6 +282,10 @@ impl Broker {
         check_name("broker", &self.name)?;
         options.check_names()?;
         self.space.until_released().await;
+        if options.has_consumer_id() {
+            self.sweeper.add_handler_group(&options.app, &options.group);
+        }
+
         let context = &self.dispatch;
         match context.peers {
             Some(_) => member::subscribe(context, options, consumer).await,

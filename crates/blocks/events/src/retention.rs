@@ -32,7 +32,11 @@ pub struct KeepHandled {
 
 /// The settings of the apps of this process.
 #[derive(Default)]
-pub(crate) struct Retentions(Mutex<BTreeMap<StorageName, Retention>>);
+pub(crate) struct Retentions {
+    by_app: Mutex<BTreeMap<StorageName, Retention>>,
+    /// The groups as which each app has subscribed, besides that of its component.
+    handler_groups: Mutex<BTreeMap<StorageName, BTreeSet<String>>>,
+}
 
 impl Retentions {
     /// Returns whether that is a change.
@@ -53,12 +57,36 @@ impl Retentions {
         group: &str,
         time: Option<Duration>,
     ) -> bool {
-        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: whole_millis(time) };
+        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: whole_millis(time), handler_groups: Vec::new() };
         self.change(app, |retention| retention.dead_letters = time.map(limit))
     }
 
+    /// Lets the limit of `app` apply to the dead letters of `group` too. Returns whether that is a change.
+    pub(crate) fn add_handler_group(&self, app: &StorageName, group: &str) -> bool {
+        self.handler_groups.lock().entry(app.clone()).or_default().insert(group.to_owned())
+    }
+
+    /// The `retention` of `app` with the groups of its handlers. The `stored` ones stay, since a handler may run in another
+    /// process, or may have been removed and left dead letters.
+    fn with_handler_groups(
+        &self,
+        app: &StorageName,
+        retention: &Retention,
+        stored: Option<&Retention>,
+    ) -> Retention {
+        let mut retention = retention.clone();
+        if let Some(limit) = &mut retention.dead_letters {
+            let mut groups = self.handler_groups.lock().get(app).cloned().unwrap_or_default();
+            if let Some(earlier) = stored.and_then(|stored| stored.dead_letters.as_ref()) {
+                groups.extend(earlier.handler_groups.iter().cloned());
+            }
+            limit.handler_groups = Vec::from_iter(groups);
+        }
+        retention
+    }
+
     fn change(&self, app: &StorageName, change: impl FnOnce(&mut Retention)) -> bool {
-        let mut by_app = self.0.lock();
+        let mut by_app = self.by_app.lock();
         let retention = by_app.entry(app.clone()).or_default();
         let before = retention.clone();
         change(retention);
@@ -66,7 +94,7 @@ impl Retentions {
     }
 
     pub(crate) fn is_compacted(&self, topic: &str) -> bool {
-        self.0.lock().values().any(|retention| retention.compacts(topic))
+        self.by_app.lock().values().any(|retention| retention.compacts(topic))
     }
 
     /// Stores these settings where they differ, or with `renew` in any case. Returns those of all apps of `broker`.
@@ -83,13 +111,14 @@ impl Retentions {
         let mut by_app: BTreeMap<_, _> =
             rows.into_iter().map(|row| (row.key.1, row.value)).collect();
         let mut writes = Vec::new();
-        for (app, retention) in self.0.lock().iter() {
+        for (app, retention) in self.by_app.lock().iter() {
             let key = RETENTIONS.key(&(broker.to_owned(), app.clone()));
+            let retention = self.with_handler_groups(app, retention, by_app.get(app));
             let stored = by_app.insert(app.clone(), retention.clone());
-            if *retention == Retention::default() {
+            if retention == Retention::default() {
                 writes.extend(stored.map(|_| Write::Delete { key }));
-            } else if renew || stored.as_ref() != Some(retention) {
-                writes.push(remember(space, key, retention, KEPT));
+            } else if renew || stored.as_ref() != Some(&retention) {
+                writes.push(remember(space, key, &retention, KEPT));
             }
         }
 

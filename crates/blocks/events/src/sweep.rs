@@ -81,6 +81,12 @@ impl Sweeper {
         self.requested.send_if_modified(|_| is_new);
     }
 
+    /// Lets that time apply to the `group` of one of the app's handlers too.
+    pub(crate) fn add_handler_group(&self, app: &StorageName, group: &str) {
+        let is_new = self.retentions.add_handler_group(app, group);
+        self.requested.send_if_modified(|_| is_new);
+    }
+
     pub(crate) fn is_compacted(&self, topic: &str) -> bool {
         self.retentions.is_compacted(topic)
     }
@@ -215,7 +221,9 @@ impl Sweeper {
         let mut handled = BTreeSet::new();
         for retention in retentions {
             if let Some(limit) = &retention.dead_letters {
-                dead_letters.push((limit.group.clone(), cutoff(limit.time_ms)));
+                for group in limit.handler_groups.iter().chain([&limit.group]) {
+                    dead_letters.push((group.clone(), cutoff(limit.time_ms)));
+                }
             }
             // The other limits only shorten the time, so without one the app keeps nothing.
             if retention.time_ms > 0 {

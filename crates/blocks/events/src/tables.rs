@@ -139,13 +139,16 @@ pub(crate) struct Retention {
     pub(crate) dead_letters: Option<DeadLetterLimit>,
 }
 
-/// How long the dead letters of one consumer group stay in a topic without groups.
+/// How long the dead letters of an app's consumer groups stay in a topic without groups.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct DeadLetterLimit {
     #[prost(string, tag = "1")]
     pub(crate) group: String,
     #[prost(uint64, tag = "2")]
     pub(crate) time_ms: u64,
+    /// The groups of the app's patterns, and of its handlers with a `consumerID`. They are sorted.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) handler_groups: Vec<String>,
 }
 
 /// A counter of the key space: 8 bytes, little-endian, moved by `Write::Add`.

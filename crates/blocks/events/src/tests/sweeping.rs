@@ -168,6 +168,28 @@ async fn dead_letters_stay_until_they_are_discarded_or_their_own_retention_ends(
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_retention_of_dead_letters_covers_the_handlers_of_its_app() {
+    let setup = Setup::new();
+    let broker = setup.broker();
+    let day = Duration::from_secs(24 * 60 * 60);
+    let shop = StorageName::from_text("shop");
+    let mut asked = options("orders", "mail");
+    asked.app = shop.clone();
+    asked.metadata.insert("consumerID".to_owned(), "mail".to_owned());
+    asked.dead_letter_topic = Some("t".to_owned());
+    let _handle = subscribe(&broker, asked, &Recorder::new(&setup, |_| Verdict::drop("no"))).await;
+    setup.publish(&broker, "orders", &["a"]).await;
+
+    broker.keep_dead_letters_for(&StorageName::from_text("billing"), "billing", Some(day));
+    setup.pass(day * 2).await;
+    assert_eq!(stored(&setup).await, 1);
+
+    broker.keep_dead_letters_for(&shop, "shop", Some(day));
+    setup.pass(day).await;
+    assert_eq!(stored(&setup).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_skipped_backlog_is_deleted_at_once() {
     let setup = Setup::new();
     let broker = setup.broker();
