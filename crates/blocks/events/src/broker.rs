@@ -9,7 +9,9 @@ use crate::{
     dispatch::DispatchContext,
     dispatchers::Dispatchers,
     error::{PublishError, StoreError, SubscribeError},
-    groups::{claim::last_claim, component::ComponentGroups, forget::forget, temporary::TemporaryGroups},
+    groups::{
+        claim::last_claim, component::ComponentGroups, forget::forget, temporary::TemporaryGroups,
+    },
     kept_topics::KeptTopics,
     member,
     message::NewMessage,

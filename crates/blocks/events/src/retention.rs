@@ -57,7 +57,11 @@ impl Retentions {
         group: &str,
         time: Option<Duration>,
     ) -> bool {
-        let limit = |time| DeadLetterLimit { group: group.to_owned(), time_ms: whole_millis(time), handler_groups: Vec::new() };
+        let limit = |time| DeadLetterLimit {
+            group: group.to_owned(),
+            time_ms: whole_millis(time),
+            handler_groups: Vec::new(),
+        };
         self.change(app, |retention| retention.dead_letters = time.map(limit))
     }
 

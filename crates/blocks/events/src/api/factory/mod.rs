@@ -5,7 +5,9 @@ mod topic_limits;
 mod unconnected;
 
 use super::{
-    PUBSUB_CAPABILITIES, PubsubComponent, component::ALLOWED_CONSUMER_IDS, leftovers,
+    PUBSUB_CAPABILITIES, PubsubComponent,
+    component::ALLOWED_CONSUMER_IDS,
+    leftovers,
     protections::{STORE_PROTECTIONS, StoresProtections},
     subscriber_wait,
 };

@@ -3,6 +3,7 @@
 //! Nothing here sleeps to let something happen: servers hand every call to the test, which waits for it.
 
 mod absence;
+mod consumer_ids;
 mod counts;
 mod gateway;
 mod grpc;
@@ -10,7 +11,6 @@ mod http;
 mod http_server;
 mod in_flight;
 mod opening;
-mod consumer_ids;
 mod patterns;
 mod serving;
 mod streams;
