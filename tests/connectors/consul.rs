@@ -151,6 +151,42 @@ fn a_watch_follows_maintenance_of_a_service_with_its_own_checks() -> Result<()> 
 }
 
 #[test]
+fn a_restart_keeps_the_maintenance_and_a_check_that_cannot_pass_is_listed() -> Result<()> {
+    let mut consul = Consul::stopped()?;
+    consul.start()?;
+    let data = Folder::new("maintenance")?;
+    let app = App::start(|_| Reply::json(&json!([])))?;
+    let start = |checks: Value| -> Result<Node> {
+        let settings = json!({
+            "client": { "address": format!("127.0.0.1:{}", consul.port), "token": Consul::TOKEN },
+            "advancedRegistration": { "id": "orders-1", "name": "orders", "checks": checks },
+        });
+        runtime("orders", &data, &settings)?
+            .app_port(app.port)
+            .switch("--enable-mtls")
+            .flag("--peer-port", &ports::free().to_string())
+            .environment("DAPR_HOST_IP", "127.0.0.1")
+            .ready()
+    };
+
+    let mut first = start(json!([{ "checkID": "unreported", "ttl": "1s" }]))?;
+    wait_for_problem(&first, "the check unreported does not pass");
+    consul.request("PUT", "agent/service/maintenance/orders-1?enable=true")?;
+    first.stop()?;
+
+    let port = format!("127.0.0.1:{}", app.port);
+    let _second = start(json!([{ "checkID": "port", "tcp": port, "interval": "1s" }]))?;
+    let checks = eventually("the new check is registered", || {
+        consul.request("GET", "agent/checks").ok().filter(|checks| checks["port"].is_object())
+    });
+    ensure!(checks["_service_maintenance:orders-1"].is_object(), "{checks}");
+
+    consul.request("PUT", "agent/service/maintenance/orders-1?enable=false")?;
+    eventually("the old check is gone", || consul.instances("orders").ok()?.pop());
+    Ok(())
+}
+
+#[test]
 fn an_address_that_other_hosts_cannot_reach_is_refused() -> Result<()> {
     let consul = Consul::stopped()?;
     let data = Folder::new("loopback")?;

@@ -47,6 +47,9 @@ pub enum AgentError {
         /// The start of its body.
         text: String,
     },
+    /// The response is not what the API describes.
+    #[error("the response of the Consul agent cannot be read: {0}")]
+    Malformed(serde_json::Error),
     /// The request could not be sent.
     #[error("the credentials for Consul cannot be used: {0}")]
     Credentials(#[from] CredentialsError),

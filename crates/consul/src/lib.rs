@@ -14,6 +14,7 @@
 //! | `lookups.rs` | the source of each app: polling, blocking queries, and what counts as an outage |
 //! | `registration.rs` | the service that an app is registered as, and its address |
 //! | `registrar.rs` | the loop that keeps the agent's entry current |
+//! | `checks.rs` | what the agent's checks say about that entry |
 //!
 //! The invariant: nothing here waits for the agent on behalf of a start or a cached call, and no message has a token.
 //!
@@ -22,6 +23,7 @@
 
 mod agent;
 mod catalog;
+mod checks;
 mod credentials;
 mod lookups;
 mod registrar;
@@ -31,9 +33,10 @@ mod settings;
 mod tests;
 
 pub use agent::AgentError;
+pub use checks::FailingCheck;
 pub use credentials::CredentialsError;
 pub use lookups::FailingLookups;
-pub use registrar::{AppStatus, Standing, keep_registered};
+pub use registrar::{AppStatus, RoundError, Standing, keep_registered};
 pub use registration::{Instance, Registration, RegistrationError};
 pub use settings::SettingsError;
 

@@ -5,6 +5,7 @@
 
 use crate::{
     agent::{AgentError, AgentRequest},
+    checks::{Checks, FailingCheck},
     registration::{Registration, Service},
 };
 use outrigger_kernel::World;
@@ -45,7 +46,18 @@ pub enum Standing {
     /// The agent has the service and its health.
     Registered,
     /// The round has failed, and will be repeated.
-    Failing(AgentError),
+    Failing(RoundError),
+}
+
+/// Why other hosts may not find the app.
+#[derive(Debug, thiserror::Error)]
+pub enum RoundError {
+    /// A request has failed.
+    #[error(transparent)]
+    Agent(#[from] AgentError),
+    /// The agent has the service, but one of the configured checks fails.
+    #[error(transparent)]
+    Check(FailingCheck),
 }
 
 /// Registers an app as `wanted` says, and returns once it has left. `changes` signals that `wanted` may say something else.
@@ -92,11 +104,18 @@ async fn run_rounds(
         // A change does not cancel a round: a registration that was still on its way could arrive after the deregistration.
         let service = registration.zip(app_port).map(|(wanted, port)| wanted.service(port));
         let standing = registrar.update(service, status).await.unwrap_or_else(Standing::Failing);
-        let pause = if matches!(standing, Standing::Failing(_)) {
-            backoff.wait(world)
-        } else {
-            backoff.reset();
-            world.sleep(REPORT_INTERVAL)
+        let pause = match standing {
+            // An agent that returns after the check's TTL lists the app as unhealthy until the next report. That has to
+            // come before callers, who want to see it twice, drop the instance.
+            Standing::Failing(RoundError::Agent(AgentError::Unreachable { .. })) => {
+                backoff.reset();
+                world.sleep(RETRY_MIN)
+            }
+            Standing::Failing(_) => backoff.wait(world),
+            Standing::Registered | Standing::Unregistered => {
+                backoff.reset();
+                world.sleep(REPORT_INTERVAL)
+            }
         };
         report(standing);
 
@@ -114,8 +133,19 @@ async fn run_rounds(
 struct Registrar {
     /// The service that the agent may have.
     sent: Option<Service>,
-    /// Whether the agent has accepted that definition.
-    is_accepted: bool,
+    acceptance: Acceptance,
+}
+
+/// What the agent has made of the definition that was sent.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Acceptance {
+    /// It may not have it.
+    #[default]
+    Unknown,
+    /// It has added the definition's checks to those that it had, because the service is in maintenance.
+    Merged,
+    /// It has the definition, and no checks of an earlier one.
+    Exact,
 }
 
 impl Registrar {
@@ -123,10 +153,12 @@ impl Registrar {
         &mut self,
         wanted: Option<Service>,
         status: AppStatus,
-    ) -> Result<Standing, AgentError> {
+    ) -> Result<Standing, RoundError> {
         if let Some(sent) = self.sent.take() {
             let successor = wanted.as_ref().filter(|wanted| replaces(wanted, &sent));
-            self.is_accepted &= successor.is_some_and(|next| next.definition == sent.definition);
+            if successor.is_none_or(|next| next.definition != sent.definition) {
+                self.acceptance = Acceptance::Unknown;
+            }
             if successor.is_none() {
                 log_left_behind(&sent, deregister(&sent).await);
             }
@@ -134,17 +166,34 @@ impl Registrar {
         let Some(wanted) = wanted else { return Ok(Standing::Unregistered) };
         let service = self.sent.insert(wanted);
 
-        if self.is_accepted {
+        if self.acceptance != Acceptance::Unknown {
             match confirm(service, status).await {
-                Ok(()) => return Ok(Standing::Registered),
+                Ok(()) => {}
                 // Depending on its version, an agent that has lost the service responds with 404 or 500.
-                Err(AgentError::Refused { .. }) => self.is_accepted = false,
-                Err(error) => return Err(error),
+                Err(AgentError::Refused { .. }) => self.acceptance = Acceptance::Unknown,
+                Err(error) => return Err(error.into()),
             }
         }
-        register(service).await?;
-        self.is_accepted = true;
-        confirm(service, status).await?;
+
+        if self.acceptance != Acceptance::Exact {
+            // The checks of an earlier definition must go, or they would fail forever. But the agent would remove the check
+            // of `consul maint` with them, so they stay until the maintenance is over.
+            let is_in_maintenance = Checks::of(service).await?.has_maintenance();
+            let possible = if is_in_maintenance { Acceptance::Merged } else { Acceptance::Exact };
+            if self.acceptance != possible {
+                register(service, possible).await?;
+                self.acceptance = possible;
+                confirm(service, status).await?;
+            }
+        }
+
+        // A configured check that can never pass, such as one of a port that the agent cannot reach, would go unnoticed.
+        if service.own_check.is_none()
+            && matches!(status, AppStatus::Listening { is_healthy: true, .. })
+            && let Some(failing) = Checks::of(service).await?.failing()
+        {
+            return Err(RoundError::Check(failing));
+        }
         Ok(Standing::Registered)
     }
 
@@ -163,11 +212,12 @@ fn replaces(next: &Service, previous: &Service) -> bool {
     next.id == previous.id && next.agent.base().as_str() == previous.agent.base().as_str()
 }
 
-async fn register(service: &Service) -> Result<(), AgentError> {
+async fn register(service: &Service, acceptance: Acceptance) -> Result<(), AgentError> {
     let path = "/v1/agent/service/register".to_owned();
     let mut request = AgentRequest::put(path, Some(service.definition.clone()));
-    // Otherwise a check that a reload has removed would stay, and fail.
-    request.parameters.push("replace-existing-checks=true".to_owned());
+    if acceptance == Acceptance::Exact {
+        request.parameters.push("replace-existing-checks=true".to_owned());
+    }
     service.agent.send(request).await.map(drop)
 }
 

@@ -3,7 +3,8 @@
 use crate::{Node, Sidecar};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_consul::{
-    AppStatus, Consul, FailingLookups, Instance, Registration, Standing, keep_registered,
+    AppStatus, Consul, FailingLookups, Instance, Registration, RoundError, Standing,
+    keep_registered,
 };
 use outrigger_kernel::{Wall, namespace_or_default};
 use outrigger_policies::resolution::Resolution;
@@ -192,7 +193,8 @@ impl Trouble {
 }
 
 fn report_standing(host: &Arc<Host>, standing: Standing, trouble: &mut Option<Trouble>) {
-    let is_registered = matches!(standing, Standing::Registered);
+    let is_registered =
+        matches!(standing, Standing::Registered | Standing::Failing(RoundError::Check(_)));
     host.metrics.set_registered_with_consul(is_registered);
 
     let app_id = &host.app_id;

@@ -36,6 +36,8 @@ struct AgentState {
     /// The registered definitions by id, and the status of their checks.
     services: BTreeMap<String, Value>,
     checks: BTreeMap<String, String>,
+    /// The checks that the agent lists, by id. A registration that replaces checks clears them.
+    listed_checks: BTreeMap<String, Value>,
     /// The path and the parameters of each request.
     requests: Vec<String>,
 }
@@ -68,7 +70,14 @@ impl FakeAgent {
                 let index = Some(*self.index.borrow());
                 return Some(AgentResponse { index, is_filtered: state.is_filtered, body });
             }
+            "/v1/agent" if name == "checks" => {
+                let body = serde_json::to_vec(&state.listed_checks).unwrap().into();
+                return Some(AgentResponse { body, ..AgentResponse::default() });
+            }
             "/v1/agent/service" if name == "register" => {
+                if request.parameters.iter().any(|given| given == "replace-existing-checks=true") {
+                    state.listed_checks.clear();
+                }
                 state.services.insert(body["id"].as_str()?.to_owned(), body.clone());
             }
             "/v1/agent/service" if state.services.contains_key(name) => {}

@@ -73,6 +73,15 @@ impl App {
         self.fixture.agent.state.lock().services.keys().cloned().collect()
     }
 
+    fn list_critical_check(&self, id: &str, output: &str) {
+        let check = json!({ "Status": "critical", "Output": output });
+        self.fixture.agent.state.lock().listed_checks.insert(id.to_owned(), check);
+    }
+
+    fn listed_checks(&self) -> Vec<String> {
+        self.fixture.agent.state.lock().listed_checks.keys().cloned().collect()
+    }
+
     fn check(&self) -> String {
         self.fixture.agent.state.lock().checks[&format!("daprHealth:{ID}")].clone()
     }
@@ -116,8 +125,9 @@ async fn an_agent_that_was_down_or_has_lost_the_service_gets_it() {
         app.fixture.seconds(600).await;
         assert!(matches!(app.state.lock().standing, Standing::Failing(_)));
 
+        // Within a second, so that callers do not drop an instance whose check has expired meanwhile.
         app.fixture.set_condition(Condition::Up);
-        app.fixture.seconds(6).await;
+        app.fixture.seconds(1).await;
         assert_eq!(app.service_ids(), [ID]);
         assert!(matches!(app.state.lock().standing, Standing::Registered));
 
@@ -144,6 +154,47 @@ async fn a_reload_changes_moves_or_removes_the_service() {
     app.configure(json!({})).await;
     assert!(app.service_ids().is_empty());
     assert!(matches!(app.state.lock().standing, Standing::Unregistered));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_and_a_reload_keep_the_maintenance_and_old_checks_go_after_it() {
+    let maintenance = format!("_service_maintenance:{ID}");
+    let app = App::start(json!({ "selfRegister": true })).await;
+    app.list_critical_check(&maintenance, "");
+    app.list_critical_check("old", "refused");
+
+    app.set_status(HEALTHY).await;
+    app.configure(json!({ "selfRegister": true, "tags": ["new"] })).await;
+    app.fixture.seconds(60).await;
+    assert_eq!(app.fixture.agent.state.lock().services[ID]["tags"], json!(["new"]));
+    assert_eq!(app.listed_checks(), [maintenance.as_str(), "old"]);
+    assert_eq!(app.fixture.agent.requests_with("/register"), 2);
+
+    app.fixture.agent.state.lock().listed_checks.remove(&maintenance);
+    app.fixture.seconds(6).await;
+    assert!(app.listed_checks().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_configured_check_that_fails_for_a_healthy_app_is_reported() {
+    let app = App::start(json!({ "selfRegister": true, "checks": [{ "tcp": "a:1" }] })).await;
+    let failure = || match &app.state.lock().standing {
+        Standing::Failing(error) => Some(error.to_string()),
+        Standing::Registered | Standing::Unregistered => None,
+    };
+    app.set_status(HEALTHY).await;
+
+    app.list_critical_check("port", "");
+    app.fixture.seconds(6).await;
+    assert_eq!(failure(), None, "it has not run yet");
+
+    app.list_critical_check("port", "dial tcp a:1: refused");
+    app.fixture.seconds(6).await;
+    assert!(failure().unwrap().ends_with("port does not pass: dial tcp a:1: refused"));
+    assert_eq!(app.fixture.agent.requests_with("/register"), 1);
+
+    app.set_status(AppStatus::Listening { port: 8080, is_healthy: false }).await;
+    assert_eq!(failure(), None, "the check is right");
 }
 
 #[tokio::test(start_paused = true)]
