@@ -27,7 +27,9 @@ fn start(source: Source, prefix: &str) -> Result<(App, Node)> {
         _ => Reply::verdict("SUCCESS"),
     })?;
 
-    let component = source.component(&source.create_topics(prefix)?, &[])?;
+    let groups = format!("{prefix}-invoice, {prefix}-mail");
+    let topics = source.create_topics(prefix)?;
+    let component = source.component(&topics, &[("allowedConsumerIDs", &groups)])?;
     let start = Start::sidecar("shop").app_port(app.port).flag("--components", "real");
     let node = start.resource("pubsub.yaml", &component).launch()?;
     until_shown(&node, "/v1.0/metadata", "/on/mail");

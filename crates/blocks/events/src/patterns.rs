@@ -75,6 +75,21 @@ impl TopicSelection {
     }
 }
 
+/// Whether a subscription to `pattern` as the group `named` would leave the positions of the group `present` behind.
+pub(crate) async fn would_leave(
+    space: &Space,
+    broker: &str,
+    pattern: &str,
+    present: &str,
+    named: &str,
+) -> Result<bool, StoreError> {
+    let key =
+        |group: &str| PATTERNS.key(&(broker.to_owned(), pattern.to_owned(), group.to_owned()));
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let has_present = snapshot.get(&key(present)).await?.is_some();
+    Ok(has_present && snapshot.get(&key(named)).await?.is_none())
+}
+
 /// Deletes the patterns of `broker` for which `is_meant(pattern, group)` is true.
 pub(crate) async fn forget(
     space: &Space,

@@ -5,16 +5,16 @@
 //! that already run. It takes effect in these cases:
 //!
 //! - The component lists it in `allowedConsumerIDs`.
-//! - The subscription is to a pattern, which does not read as the component's group in the first place.
 //! - The embedded broker shows that no position is left behind. Other brokers cannot be asked.
 //!
-//! Otherwise the only handler of a topic stays in the component's group. One of several is refused.
+//! Otherwise the only handler of a topic stays in the component's group. One of several is refused. The same holds for a pattern
+//! and its default group.
 
 use super::subscription::{Key, Subscription};
 use crate::{
     AnyBroker, StoreError,
     api::{PubsubComponent, component::ALLOWED_CONSUMER_IDS},
-    log_scope,
+    log_scope, patterns,
 };
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_server::Components;
@@ -45,7 +45,7 @@ pub(super) enum NoEffect {
 /// The subscriptions of an app, after the decisions.
 #[derive(Default)]
 pub(super) struct Decided {
-    /// Those that stay in the component's group have lost their `consumerID`.
+    /// They include those that stay in the component's group.
     pub(super) accepted: Vec<Arc<Subscription>>,
     pub(super) refused: Vec<(Arc<Subscription>, NoEffect)>,
 }
@@ -127,7 +127,7 @@ impl ConsumerIds {
             {
                 warn_of_staying(subscription, &why);
             }
-            decided.accepted.push(Arc::new(subscription.without_consumer_id()));
+            decided.accepted.push(Arc::new(subscription.ignoring_consumer_id()));
         }
         decided
     }
@@ -152,7 +152,7 @@ pub(super) async fn decide_for_stream(
         Ok(()) => Ok(asked),
         Err(why) if may_stay(&asked, &why) => {
             warn_of_staying(&asked, &why);
-            Ok(asked.without_consumer_id())
+            Ok(asked.ignoring_consumer_id())
         }
         Err(why) => Err(why),
     }
@@ -180,8 +180,16 @@ async fn effect(
         AnyBroker::External(_) => false,
         AnyBroker::Embedded(_) if is_continued => true,
         AnyBroker::Embedded(broker) => {
-            let PubsubComponent { app, consumer_group, .. } = component;
-            let reading = broker.would_leave(&subscription.topic, app, consumer_group, group);
+            let topic = &*subscription.topic;
+            let present = subscription.default_group(component);
+            let reading = async {
+                if subscription.is_pattern() {
+                    patterns::would_leave(broker.space(), broker.name(), topic, &present, group)
+                        .await
+                } else {
+                    broker.would_leave(topic, &component.app, &present, group).await
+                }
+            };
             let would_leave = within(world, deadline, reading).await;
             !would_leave.map_err(|_| StoreError::Elapsed)??
         }

@@ -96,6 +96,8 @@ pub(crate) struct Subscription {
     pub(crate) default: Option<String>,
     /// Options, such as `rawPayload`.
     pub(crate) metadata: BTreeMap<String, String>,
+    /// Whether it reads as its default group, whatever `consumerID` the metadata has. A pluggable component still gets that entry.
+    pub(crate) ignores_consumer_id: bool,
     /// The topic for events that are given up.
     pub(crate) dead_letter_topic: Option<String>,
     /// Several events per delivery; `None` for one at a time.
@@ -114,6 +116,7 @@ impl Subscription {
             rules: Vec::new(),
             default: Some(path.to_owned()),
             metadata: BTreeMap::new(),
+            ignores_consumer_id: false,
             dead_letter_topic: None,
             bulk: None,
             kind,
@@ -133,6 +136,7 @@ impl Subscription {
             rules: resource.routes.rules.iter().map(rule).collect(),
             default: resource.routes.default.clone(),
             metadata: resource.metadata.clone(),
+            ignores_consumer_id: false,
             dead_letter_topic: resource.dead_letter_topic.clone(),
             bulk: resource.bulk.map(|bulk| batch(bulk.max_messages, bulk.max_wait)),
             kind: Kind::Declarative,
@@ -162,6 +166,9 @@ impl Subscription {
     }
 
     fn consumer_id(&self) -> Option<&str> {
+        if self.ignores_consumer_id {
+            return None;
+        }
         resources::consumer_id(&self.metadata).unwrap_or_default()
     }
 
@@ -189,31 +196,42 @@ impl Subscription {
     /// The same subscription, with a `consumerID` exactly if it reads as another group than that of `component`. Two subscriptions
     /// to a topic then have the same key if the broker would take them for one.
     pub(crate) fn for_component(&self, component: &PubsubComponent) -> Self {
-        let own_group = component.consumer_group.as_str();
         let group = match self.consumer_id() {
             Some(named) => named.to_owned(),
-            // In the component's group, it would take events away from the subscriptions by name.
-            None if self.is_pattern() => format!("{own_group}--{}", self.topic),
+            None if self.is_pattern() => self.default_group(component),
             None => return self.clone(),
         };
 
-        let mut resolved = self.without_consumer_id();
-        if !component.is_own_group(&group) {
-            resolved.metadata.insert(CONSUMER_ID.to_owned(), group);
+        if component.is_own_group(&group) {
+            return self.ignoring_consumer_id();
         }
-        resolved
+
+        let mut metadata = self.metadata.clone();
+        metadata.retain(|name, _| !name.eq_ignore_ascii_case(CONSUMER_ID));
+        metadata.insert(CONSUMER_ID.to_owned(), group);
+        Self { metadata, ignores_consumer_id: false, ..self.clone() }
     }
 
-    /// Whether it is to one topic, and has another `consumerID` than `component`.
+    /// The group that it reads as without a `consumerID`.
+    pub(crate) fn default_group(&self, component: &PubsubComponent) -> String {
+        if self.is_pattern() {
+            // In the component's group, it would take events away from the subscriptions by name.
+            format!("{}--{}", component.consumer_group, self.topic)
+        } else {
+            component.consumer_group.clone()
+        }
+    }
+
+    /// Whether its `consumerID` is neither the group of `component` nor its own default.
     pub(crate) fn names_other_group(&self, component: &PubsubComponent) -> bool {
-        self.group(component) != component.consumer_group && !self.is_pattern()
+        self.consumer_id().is_some_and(|named| {
+            named != component.consumer_group && named != self.default_group(component)
+        })
     }
 
-    /// The same subscription without a group of its own.
-    pub(crate) fn without_consumer_id(&self) -> Self {
-        let mut stripped = self.clone();
-        stripped.metadata.retain(|name, _| !name.eq_ignore_ascii_case(CONSUMER_ID));
-        stripped
+    /// The same subscription in its default group.
+    pub(crate) fn ignoring_consumer_id(&self) -> Self {
+        Self { ignores_consumer_id: true, ..self.clone() }
     }
 
     /// The subscription to one `topic` of this pattern.

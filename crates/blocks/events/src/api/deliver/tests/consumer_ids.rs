@@ -64,6 +64,22 @@ async fn so_does_a_stream() {
 }
 
 #[tokio::test]
+async fn so_does_a_pattern() {
+    const BEFORE: &str = r#"[{"pubsubname":"broker","topic":"*","route":"/all"}]"#;
+    const AFTER: &str =
+        r#"[{"pubsubname":"broker","topic":"*","route":"/all","metadata":{"consumerID":"all"}}]"#;
+    let fixture = Fixture::new();
+    fixture.publish("t", [event("1", "x")]).await;
+
+    for list in [BEFORE, AFTER] {
+        let (subscriptions, _server) = start(&fixture, list).await;
+        assert_eq!(not_served(&subscriptions), []);
+        fixture.soon(subscriptions.stop(TIMEOUT)).await;
+    }
+    assert_eq!(groups(&fixture).await, ["app--*"]);
+}
+
+#[tokio::test]
 async fn handlers_that_cannot_be_given_that_group_are_refused() {
     const REQUIRING: &str = r#"[{"pubsubname":"broker","topic":"t","route":"/invoice",
         "metadata":{"consumerID":"invoice","requireConsumerID":"true"}}]"#;
@@ -101,8 +117,9 @@ async fn a_second_handler_keeps_its_group_when_the_first_is_removed() {
     for list in [SECOND_ADDED, NAMED] {
         let (subscriptions, _server) = start(&fixture, list).await;
         assert_eq!(not_served(&subscriptions), []);
-        let served = subscriptions.list().pop().unwrap();
-        assert_eq!(served.metadata["consumerID"], "invoice");
+        let stats = fixture.embedded().topic_stats("t").await.unwrap().unwrap();
+        let own = stats.groups.iter().find(|stats| stats.group == "invoice").unwrap();
+        assert_eq!(own.dispatch.consumers, 1);
         fixture.soon(subscriptions.stop(TIMEOUT)).await;
     }
 }
