@@ -104,6 +104,8 @@ const SLOW_END_TO_END: &[&str] = &[
     // `a_sample_of_slips_opens_no_door`.
     "protections::a_thousand_reloads_open_nothing",
     "protections::slips::no_slip_opens_a_door",
+    // `a_nearly_full_disk_refuses_publishers_and_lets_consumers_go_on`.
+    "storage::the_nearly_full_disks_of_a_cluster_do_the_same",
     // `twenty_kills_lose_nothing`, and the program `processes` of `engine-remote`.
     "torture::twenty_kills_among_three_processes_lose_nothing",
     // The demo under kills, `cluster::faults` and `rollouts`.
