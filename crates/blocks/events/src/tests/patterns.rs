@@ -65,8 +65,20 @@ async fn deleting_its_group_retires_a_pattern() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_letters_stay_when_a_pattern_has_passed_over_them() {
+    a_pattern_passes_over_a_dead_letter("").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn they_also_stay_at_a_limit_of_their_topic() {
+    a_pattern_passes_over_a_dead_letter("t.dead: maxEvents=1").await;
+    a_pattern_passes_over_a_dead_letter("t.dead: maxAge=1s").await;
+}
+
+async fn a_pattern_passes_over_a_dead_letter(limits: &str) {
     let setup = Setup::new();
     let broker = setup.broker();
+    let limits = crate::topic_limits::parse(limits).unwrap();
+    broker.publisher.limits.set(&StorageName::from_text("shop"), limits);
     store_pattern(&broker).await;
     let passing = Recorder::acks(&setup);
     let _passing = subscribe(&broker, options("t.dead", "all"), &passing).await;

@@ -10,8 +10,10 @@ use super::{
     usage::{TopicView, published_at, read_or_default},
 };
 use crate::{
+    dead_letter::was_given_up,
     error::StoreError,
     groups::notice,
+    names::TAIL_GROUP,
     patterns::Sweep,
     sweep::{DELETE_BATCH, Sweeper, delete_front, size, weigh},
     tables::{
@@ -23,7 +25,7 @@ use outrigger_keyspace::{
     Direction, Entry, Hold, Level, Record, Space, Stamp, TransactError, Tx, Write,
 };
 use outrigger_work::Scan;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// No message has a later stamp.
 const END: Stamp = Stamp { revision: u64::MAX, index: u16::MAX };
@@ -60,9 +62,9 @@ impl BoundedTopic {
         let now = self.space.world().wall();
         let sweep =
             Sweep { tx: &tx, keys: &self.keys, names: &self.names, start: trim.start(), now };
-        if sweep.pattern_groups(&groups.entries).await?.is_none() {
+        let Some(of_patterns) = sweep.pattern_groups(&groups.entries).await? else {
             return Ok(None);
-        }
+        };
 
         let drops_key = DROPS.key(&self.names);
         let drops = tx.get_raw(&drops_key).await?;
@@ -70,7 +72,7 @@ impl BoundedTopic {
         let drops = drops.unwrap_or_default();
 
         let mut changes = Changes { trim, drops, writes: Vec::new() };
-        let usage = self.plan(tx.read_revision(), &mut changes).await;
+        let usage = self.plan(tx.read_revision(), &of_patterns, &mut changes).await;
         let usage = usage.map_err(TransactError::Refused)?;
 
         if changes.trim != trim {
@@ -87,9 +89,11 @@ impl BoundedTopic {
         Ok(usage)
     }
 
+    /// `of_patterns` are the groups that read the topic by a pattern.
     async fn plan(
         &self,
         revision: u64,
+        of_patterns: &BTreeSet<String>,
         changes: &mut Changes,
     ) -> Result<Option<Usage>, StoreError> {
         // Outside the transaction, which would conflict with every publish and every verdict.
@@ -113,7 +117,7 @@ impl BoundedTopic {
         let is_compacted = self.is_compacted(&topic).await?;
         let is_compaction_ending = changes.trim.newest > 0 && !is_compacted;
         if self.space.hold() == Hold::Released && !is_compaction_ending {
-            if self.delete_retained(&topic, is_compacted, &mut load, changes).await? {
+            if self.delete_retained(&topic, of_patterns, is_compacted, &mut load, changes).await? {
                 return Ok(None);
             }
             // A compacted topic would lose the newest message of a key.
@@ -137,6 +141,7 @@ impl BoundedTopic {
     async fn delete_retained(
         &self,
         topic: &TopicView<'_>,
+        of_patterns: &BTreeSet<String>,
         is_compacted: bool,
         load: &mut Load,
         changes: &mut Changes,
@@ -146,7 +151,15 @@ impl BoundedTopic {
             return Ok(false);
         }
         let range = self.keys.through(floor, topic.settled_to());
+
+        // A pattern passes over dead letters, and a tail only looks. That must not count as handling them.
+        let is_subscriber =
+            |group: &String| !group.starts_with(TAIL_GROUP) && !of_patterns.contains(group);
+        let has_subscriber = topic.groups.iter().any(is_subscriber);
         let must_go = |entry: &Entry, load: Load| {
+            if !has_subscriber && was_given_up(&entry.value.bytes) {
+                return false;
+            }
             let published = published_at(&entry.value.bytes).unwrap_or_default();
             self.limit.is_nearly_reached_by(load) || self.limit.is_too_old(published, topic.now)
         };
