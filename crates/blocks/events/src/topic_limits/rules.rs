@@ -96,6 +96,10 @@ impl TopicLimit {
     pub(crate) fn reached_by(&self, mut usage: Usage) -> Option<Bound> {
         let mut share_max = 1.0;
         if self.drops() {
+            // A message that is too large to be dropped alone goes when the next one comes.
+            if !self.is_exceeded_by(usage.load) {
+                return None;
+            }
             usage.age = Duration::ZERO;
             share_max = DROPPING_OVERSHOOT;
         }

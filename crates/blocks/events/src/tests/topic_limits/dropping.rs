@@ -104,6 +104,19 @@ async fn old_and_heavy_messages_are_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_message_far_above_the_limit_gives_way_to_the_next() {
+    let setup = Setup::new();
+    let broker = limited(&setup, "t: maxSize=1Ki, whenFull=dropOldest");
+    send(&setup, &broker, &"x".repeat(3 * 1024)).await.unwrap();
+    setup.pass(SECOND).await;
+    assert_eq!(counts(&broker, "t").await, (1, 0));
+
+    send(&setup, &broker, "small").await.unwrap();
+    setup.pass(SECOND).await;
+    assert_eq!(counts(&broker, "t").await, (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn dead_letters_enter_a_full_topic_and_are_never_dropped() {
     let setup = Setup::new();
     let broker = limited(
