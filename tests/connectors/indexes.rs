@@ -279,11 +279,10 @@ async fn postgres_builds_uses_repairs_and_drops_its_index() -> Result<()> {
         Declaration { app: "shop".to_owned(), runtime: 1, prefix: "it's||".to_owned(), indexes };
     let is_ready = |statuses: &[IndexStatus]| statuses == [IndexStatus::Ready];
     keep(&store, &declared, is_ready).await;
+    let index = &declared.indexes[0];
 
     // In the middle of the entries with the status 0, and from the end.
     let mut scan = IndexScan {
-        prefix: &declared.prefix,
-        index: &declared.indexes[0],
         after: IndexPosition { term: vec![5], key: "it's||3".to_owned() },
         before: Index::UNORDERED.to_vec(),
         is_backward: false,
@@ -291,7 +290,7 @@ async fn postgres_builds_uses_repairs_and_drops_its_index() -> Result<()> {
     };
     for is_backward in [false, true] {
         scan.is_backward = is_backward;
-        let plan = store.explain(&scan).await?.join("\n");
+        let plan = store.explain(&declared.prefix, index, &scan).await?.join("\n");
         let index_scan = plan
             .lines()
             .find(|line| line.contains("Index Scan") && line.contains("using outrigger_"));
@@ -304,10 +303,17 @@ async fn postgres_builds_uses_repairs_and_drops_its_index() -> Result<()> {
     sql(
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid::regclass::text LIKE 'outrigger%'",
     );
-    assert_eq!(store.scan_index(&scan).await?, None);
+    assert!(store.open_index(&declared.prefix, index).await?.is_none());
     sql(end_turn);
     keep(&store, &declared, is_ready).await;
-    assert_eq!(store.scan_index(&scan).await?.unwrap().entries.len(), 10);
+
+    // No write moves an entry while a query reads the index.
+    let mut view = store.open_index(&declared.prefix, index).await?.unwrap();
+    let page = view.scan(&scan).await?;
+    assert_eq!(page.entries.len(), 10);
+    sql("UPDATE state SET value = '{}' WHERE key LIKE '%99'");
+    assert_eq!(view.scan(&scan).await?, page);
+    view.close().await;
 
     // The index outlasts a runtime with an older file, and the runtimes of other apps.
     let count = || sql("SELECT count(*) FROM pg_indexes WHERE indexname LIKE 'outrigger%'");

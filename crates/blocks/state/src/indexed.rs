@@ -29,14 +29,30 @@ pub trait Indexed: Send + Sync {
         declared: &'a Declaration,
     ) -> BoxFuture<'a, Result<Upkeep, StoreFault>>;
 
-    /// A page of an index; `None` unless the index is complete.
+    /// The present content of `index` for the keys with `prefix`; `None` unless the index is complete.
     ///
     /// # Errors
     /// See [`GetError`].
-    fn scan_index<'a>(
+    fn open_index<'a>(
         &'a self,
-        scan: &'a IndexScan<'a>,
-    ) -> BoxFuture<'a, Result<Option<IndexPage>, GetError>>;
+        prefix: &'a str,
+        index: &'a Index,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn IndexView>>, GetError>>;
+}
+
+/// An index and its entries at one moment.
+///
+/// A query reads several parts of an index. If it read them at different moments, it would miss an entry that a write moves to a part
+/// that it has read already.
+pub trait IndexView: Send {
+    /// A page of the index.
+    ///
+    /// # Errors
+    /// See [`GetError`]. The view is of no use afterwards.
+    fn scan<'a>(&'a mut self, scan: &'a IndexScan) -> BoxFuture<'a, Result<IndexPage, GetError>>;
+
+    /// Ends the view. Dropping it does so too, but may cost a connection.
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
 }
 
 /// The fields of one index.
@@ -180,11 +196,7 @@ impl IndexPosition {
 
 /// A part of an index.
 #[derive(Clone, Debug)]
-pub struct IndexScan<'a> {
-    /// See [`Declaration::prefix`].
-    pub prefix: &'a str,
-    /// The index.
-    pub index: &'a Index,
+pub struct IndexScan {
     /// The part begins after this place.
     pub after: IndexPosition,
     /// The part ends before this term.

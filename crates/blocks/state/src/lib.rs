@@ -122,8 +122,8 @@ pub use encryption_mark::EncryptionMark;
 pub use error::{ApplyError, GetError, Refusal, StoreStatus};
 pub use guard::{Guarded, GuardedItems};
 pub use indexed::{
-    Declaration, Index, IndexError, IndexPage, IndexPosition, IndexScan, IndexStatus, Indexed,
-    Upkeep,
+    Declaration, Index, IndexError, IndexPage, IndexPosition, IndexScan, IndexStatus, IndexView,
+    Indexed, Upkeep,
 };
 pub use item::{Item, Listed, Listing};
 pub use limits::{ANSWER_BYTES_MAX, KEYS_PER_READ_MAX, OPERATIONS_MAX};

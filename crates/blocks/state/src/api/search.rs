@@ -114,7 +114,7 @@ fn keep_first(best: &mut Vec<Ranked>, wanted: usize, query: &Query) {
     best.sort_by(|left, right| {
         query.compare(&left.rank, &right.rank).then_with(|| left.key.cmp(&right.key))
     });
-    // Redis may list a key twice, and a write may move an entry to a part of an index that is read later.
+    // Redis may list a key twice, and the ranges of long values in an index can overlap.
     let mut seen = BTreeSet::new();
     best.retain(|ranked| seen.len() < wanted && seen.insert(ranked.key.clone()));
 }

@@ -29,7 +29,7 @@ pub(crate) use range::{Cursor, RangeReader};
 
 use crate::{
     error::GetError,
-    indexed::{Declaration, IndexPage, IndexScan, Indexed, Upkeep},
+    indexed::{Declaration, Index, IndexView, Indexed, Upkeep},
     store::Store,
 };
 use outrigger_kernel::BoxFuture;
@@ -43,10 +43,11 @@ impl Indexed for Store {
         Box::pin(upkeep::step(self, declared))
     }
 
-    fn scan_index<'a>(
+    fn open_index<'a>(
         &'a self,
-        scan: &'a IndexScan<'a>,
-    ) -> BoxFuture<'a, Result<Option<IndexPage>, GetError>> {
-        Box::pin(scan::page(self, scan))
+        prefix: &'a str,
+        index: &'a Index,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn IndexView>>, GetError>> {
+        Box::pin(scan::open(self, prefix, index))
     }
 }

@@ -89,7 +89,7 @@ impl<'a> RangeReader<'a> {
     }
 
     /// The next scan, of at most `limit` entries; `None` at the end of the range.
-    pub(crate) fn next_scan(&self, limit: usize) -> Option<IndexScan<'a>> {
+    pub(crate) fn next_scan(&self, limit: usize) -> Option<IndexScan> {
         let (after, before, is_backward) = match &self.inside_term {
             Some(position) => (position.clone(), just_after(&position.term), false),
             None if self.after.term < self.before => {
@@ -97,14 +97,7 @@ impl<'a> RangeReader<'a> {
             }
             None => return None,
         };
-        Some(IndexScan {
-            prefix: self.prefix,
-            index: self.plan.index,
-            after,
-            before,
-            is_backward,
-            limit,
-        })
+        Some(IndexScan { after, before, is_backward, limit })
     }
 
     /// Takes the `page` of that scan, and returns the entries to examine.

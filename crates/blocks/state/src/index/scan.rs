@@ -1,30 +1,53 @@
-//! Reads a page of an index of the embedded store, with its entries, from one snapshot.
+//! Reads an index of the embedded store, with its entries, from one snapshot.
 
 use super::rows::{ENTRIES_PER_FETCH, Rows};
 use crate::{
     error::GetError,
-    indexed::{IndexPage, IndexPosition, IndexScan},
+    indexed::{Index, IndexPage, IndexPosition, IndexScan, IndexView},
     item::Listed,
     store::Store,
     tables::{INDEX_BUILDS, INDEX_ROWS, IndexPhase, Tail},
 };
 use outrigger_coordination::Registry;
+use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{Direction, KeyRange, Level, Snapshot, StoreFault, limits};
+use std::{future::ready, sync::Arc};
 
-pub(super) async fn page(
+struct View {
+    store: Store,
+    snapshot: Arc<dyn Snapshot>,
+    prefix: String,
+    rows: Rows,
+}
+
+pub(super) async fn open(
     store: &Store,
-    scan: &IndexScan<'_>,
-) -> Result<Option<IndexPage>, GetError> {
+    prefix: &str,
+    index: &Index,
+) -> Result<Option<Box<dyn IndexView>>, GetError> {
     let snapshot = store.space().snapshot(Level::Linearizable).await?;
-    if !is_complete(store, &*snapshot, scan).await? {
+    if !is_complete(store, &*snapshot, prefix, index).await? {
         return Ok(None);
     }
+    let rows = Rows::new(store, prefix, index.clone());
+    Ok(Some(Box::new(View { store: store.clone(), snapshot, prefix: prefix.to_owned(), rows })))
+}
 
-    let prefix = scan.prefix;
-    let rows = Rows::new(store, prefix, scan.index.clone());
+impl IndexView for View {
+    fn scan<'a>(&'a mut self, scan: &'a IndexScan) -> BoxFuture<'a, Result<IndexPage, GetError>> {
+        Box::pin(page(self, scan))
+    }
+
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(ready(()))
+    }
+}
+
+async fn page(view: &View, scan: &IndexScan) -> Result<IndexPage, GetError> {
+    let View { store, snapshot, prefix, rows } = view;
     let after = rows.stored_key(
         scan.after.term.clone(),
-        scan.after.key.strip_prefix(prefix).unwrap_or_default(),
+        scan.after.key.strip_prefix(prefix.as_str()).unwrap_or_default(),
     );
     let range =
         KeyRange::new(after.clone(), rows.stored_key(scan.before.clone(), "")).after(&after);
@@ -35,7 +58,7 @@ pub(super) async fn page(
     let mut bytes = 0;
     for chunk in found.entries.chunks(ENTRIES_PER_FETCH) {
         if bytes > limits::PAGE_BYTES_MAX {
-            return Ok(Some(page));
+            return Ok(page);
         }
 
         let mut listed = Vec::with_capacity(chunk.len());
@@ -63,19 +86,20 @@ pub(super) async fn page(
     if !found.more {
         page.last = None;
     }
-    Ok(Some(page))
+    Ok(page)
 }
 
 /// Whether the build has ended, and no runtime of an earlier release has started since it began.
 async fn is_complete(
     store: &Store,
     snapshot: &dyn Snapshot,
-    scan: &IndexScan<'_>,
+    prefix: &str,
+    index: &Index,
 ) -> Result<bool, StoreFault> {
-    let Some(stored) = snapshot.get(&INDEX_BUILDS.key(&store.index_key(scan.prefix))).await? else {
+    let Some(stored) = snapshot.get(&INDEX_BUILDS.key(&store.index_key(prefix))).await? else {
         return Ok(false);
     };
-    match INDEX_BUILDS.decode(stored.bytes)?.by_name.get(scan.index.name()) {
+    match INDEX_BUILDS.decode(stored.bytes)?.by_name.get(index.name()) {
         Some(build) if build.phase() == IndexPhase::Ready => {
             Ok(build.upgraded_since == Registry::upgraded_since(snapshot).await?)
         }

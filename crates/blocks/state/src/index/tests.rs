@@ -2,8 +2,8 @@
 
 use super::{Cursor, Plan, RangeReader, rows::Rows, term::Term};
 use crate::{
-    Change, Declaration, Delete, Index, IndexPosition, IndexScan, IndexStatus, Indexed, Set,
-    StateBlock, Store, Ttl,
+    Change, Declaration, Delete, Index, IndexPosition, IndexScan, IndexStatus, IndexView, Indexed,
+    Set, StateBlock, Store, Ttl,
     query::{Comparable, Query},
     tables::{INDEX_BUILDS, INDEX_DEFINITIONS, INDEX_ROWS},
 };
@@ -128,16 +128,19 @@ async fn assert_rows_match(store: &Store, declared: &Declaration) {
 
 /// The keys in the first index; `None` if it cannot be used.
 async fn indexed_keys(store: &Store, declared: &Declaration) -> Option<Vec<String>> {
+    let mut view = store.open_index(PREFIX, &declared.indexes[0]).await.unwrap()?;
+    Some(keys_in(&mut *view).await)
+}
+
+async fn keys_in(view: &mut dyn IndexView) -> Vec<String> {
     let scan = IndexScan {
-        prefix: PREFIX,
-        index: &declared.indexes[0],
         after: IndexPosition::default(),
         before: Index::UNORDERED.to_vec(),
         is_backward: false,
         limit: 100,
     };
-    let page = store.scan_index(&scan).await.unwrap()?;
-    Some(page.entries.into_iter().map(|(_, entry)| entry.key[PREFIX.len()..].to_owned()).collect())
+    let page = view.scan(&scan).await.unwrap();
+    page.entries.into_iter().map(|(_, entry)| entry.key[PREFIX.len()..].to_owned()).collect()
 }
 
 type Results = Vec<(Vec<Comparable>, String)>;
@@ -170,10 +173,11 @@ async fn page_by_index(
     let ordered = plan.ranges.iter().map(|values| RangeReader::new(plan, PREFIX, values, cursor));
     let mut all = Vec::new();
     let mut read = 0;
+    let mut view = store.open_index(PREFIX, plan.index).await.unwrap().unwrap();
     for mut reader in ordered.chain([RangeReader::unordered(plan, PREFIX)]) {
         let mut best = Vec::new();
         while let Some(scan) = reader.next_scan(limit + 1) {
-            let page = store.scan_index(&scan).await.unwrap().unwrap();
+            let page = view.scan(&scan).await.unwrap();
             read += page.entries.len();
             for entry in reader.advance(page) {
                 let key = entry.key[PREFIX.len()..].to_owned();
@@ -378,6 +382,20 @@ async fn a_page_reads_about_its_own_entries_wherever_it_is() {
             assert!(page.len() == 10 && read <= 24, "{text} reads {read} entries after {cursor:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_write_moves_an_entry_while_a_query_reads_the_index() {
+    let store = fresh();
+    let declared = declare("shop", "a");
+    put(&store, "still", r#"{"a": 2}"#).await;
+    put(&store, "moved", r#"{"a": 3}"#).await;
+    build(&store, &declared).await;
+
+    let mut view = store.open_index(PREFIX, &declared.indexes[0]).await.unwrap().unwrap();
+    put(&store, "moved", r#"{"a": 1}"#).await;
+    assert_eq!(keys_in(&mut *view).await, ["still", "moved"]);
+    assert_eq!(indexed_keys(&store, &declared).await.unwrap(), ["moved", "still"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

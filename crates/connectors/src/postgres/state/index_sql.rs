@@ -8,7 +8,7 @@ use crate::postgres::{
     tables::{Tables, Version},
 };
 use outrigger_resilience::sticky_key;
-use outrigger_state::{Index, IndexScan};
+use outrigger_state::Index;
 use tokio_postgres::types::Type;
 
 /// Existing indexes depend on its results, so a change of the function needs a new name.
@@ -57,11 +57,17 @@ impl<'a> IndexSql<'a> {
 
     /// Selects `columns` and the term. `$1` and `$2` are the term and the key after which it begins, `$3` is the term before which
     /// it ends, and `$4` the limit. The server uses the index only if term and condition are spelt as in its definition.
-    pub(super) fn scan(&self, scan: &IndexScan<'_>, columns: &str, live: &str) -> String {
+    pub(super) fn scan(
+        &self,
+        index: &Index,
+        is_backward: bool,
+        columns: &str,
+        live: &str,
+    ) -> String {
         let state = &self.tables.state;
-        let term = self.term(scan.index);
+        let term = self.term(index);
         let has_prefix = self.has_prefix();
-        let order = if scan.is_backward { "DESC" } else { "ASC" };
+        let order = if is_backward { "DESC" } else { "ASC" };
         format!(
             r#"SELECT {columns}, {term} FROM {state} WHERE {has_prefix} AND {live}
                AND ({term}, key COLLATE "C") > ($1, $2) AND {term} < $3

@@ -6,12 +6,14 @@
 use super::{StateStore, StateStoreInner, index_sql::IndexSql, item};
 use crate::postgres::{
     fault::PostgresFault,
+    lease::Lease,
     statement::{Sql, Values},
 };
 use outrigger_kernel::{BoxFuture, Mono};
 use outrigger_keyspace::StoreFault;
 use outrigger_state::{
-    Declaration, GetError, IndexPage, IndexPosition, IndexScan, IndexStatus, Indexed, Upkeep,
+    Declaration, GetError, Index, IndexPage, IndexPosition, IndexScan, IndexStatus, IndexView,
+    Indexed, Upkeep,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_postgres::{Row, types::Type};
@@ -25,6 +27,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The time of the server, in seconds.
 const NOW: &str = "extract(epoch FROM now())::bigint";
 
+/// All scans of one query see the table at the same moment.
+const ONE_MOMENT: &str = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY";
 /// The server has no statistics for the expression of a partial index, and might sort a large range to return its first rows.
 /// Compiling a statement takes longer than such a scan.
 const PLANNER_SETTINGS: &str = "SET LOCAL enable_sort = off; SET LOCAL jit = off";
@@ -56,16 +60,34 @@ impl Indexed for StateStore {
         })
     }
 
-    fn scan_index<'a>(
+    fn open_index<'a>(
         &'a self,
-        scan: &'a IndexScan<'a>,
-    ) -> BoxFuture<'a, Result<Option<IndexPage>, GetError>> {
-        Box::pin(async {
-            let Some(rows) =
-                self.inner.scan_index("", scan).await.map_err(PostgresFault::for_read)?
+        prefix: &'a str,
+        index: &'a Index,
+    ) -> BoxFuture<'a, Result<Option<Box<dyn IndexView>>, GetError>> {
+        Box::pin(async move {
+            let Some(view) = self.view(prefix, index).await.map_err(PostgresFault::for_read)?
             else {
                 return Ok(None);
             };
+            let view: Box<dyn IndexView> = Box::new(view);
+            Ok(Some(view))
+        })
+    }
+}
+
+/// An open transaction.
+struct View {
+    store: Arc<StateStoreInner>,
+    lease: Lease,
+    prefix: String,
+    index: Index,
+}
+
+impl IndexView for View {
+    fn scan<'a>(&'a mut self, scan: &'a IndexScan) -> BoxFuture<'a, Result<IndexPage, GetError>> {
+        Box::pin(async move {
+            let rows = self.rows("", scan).await.map_err(PostgresFault::for_read)?;
             let entries: Vec<_> =
                 rows.iter().map(|row| (row.get::<_, Vec<u8>>(5), item(row))).collect();
             let last = match entries.last() {
@@ -74,49 +96,67 @@ impl Indexed for StateStore {
                 }
                 _ => None,
             };
-            Ok(Some(IndexPage { entries, last }))
+            Ok(IndexPage { entries, last })
         })
     }
-}
 
-impl StateStore {
-    /// The lines of `EXPLAIN ANALYZE` for `scan`; none unless its index is complete.
-    ///
-    /// # Errors
-    /// If the server fails.
-    pub async fn explain(&self, scan: &IndexScan<'_>) -> Result<Vec<String>, PostgresFault> {
-        let rows = self.inner.scan_index("EXPLAIN ANALYZE ", scan).await?;
-        Ok(rows.iter().flatten().map(|row| row.get(0)).collect())
+    fn close(self: Box<Self>) -> BoxFuture<'static, ()> {
+        let Self { lease, .. } = *self;
+        // What was read stays true if the connection is lost now.
+        Box::pin(async move { drop(lease.commit("").await) })
     }
 }
 
-impl StateStoreInner {
+impl View {
     /// The rows of the statement for `scan`, with `command` in front of it.
-    async fn scan_index(
-        &self,
-        command: &str,
-        scan: &IndexScan<'_>,
-    ) -> Result<Option<Vec<Row>>, PostgresFault> {
-        let sql = IndexSql::new(&self.tables, scan.prefix);
-        let select = sql.scan(scan, &self.statements.columns, &self.statements.live);
+    async fn rows(&mut self, command: &str, scan: &IndexScan) -> Result<Vec<Row>, PostgresFault> {
+        let statements = &self.store.statements;
+        let sql = IndexSql::new(&self.store.tables, &self.prefix);
+        let select = sql.scan(&self.index, scan.is_backward, &statements.columns, &statements.live);
         let select = Sql::new(
             format!("{command}{select}"),
             [Type::BYTEA, Type::TEXT, Type::BYTEA, Type::INT8],
         );
         let limit = i64::try_from(scan.limit).unwrap_or(i64::MAX);
         let values: Values<'_> = &[&scan.after.term, &scan.after.key, &scan.before, &limit];
+        self.lease.read(&select, values).await
+    }
+}
 
-        let mut lease = self.client.lease(self.client.due()).await?;
-        lease.begin(PLANNER_SETTINGS).await?;
-        // Without the index, the statement would compute the term of every row.
-        let valid = lease
-            .read(&Sql::new(IS_VALID, [Type::TEXT]), &[&sql.qualified_name(scan.index)])
-            .await?;
-        let rows = if valid.is_empty() { None } else { Some(lease.read(&select, values).await?) };
-        lease.commit("").await?;
-        Ok(rows)
+impl StateStore {
+    /// The lines of `EXPLAIN ANALYZE` for `scan`; none unless `index` is complete.
+    ///
+    /// # Errors
+    /// If the server fails.
+    pub async fn explain(
+        &self,
+        prefix: &str,
+        index: &Index,
+        scan: &IndexScan,
+    ) -> Result<Vec<String>, PostgresFault> {
+        let Some(mut view) = self.view(prefix, index).await? else { return Ok(Vec::new()) };
+        let rows = view.rows("EXPLAIN ANALYZE ", scan).await?;
+        view.lease.commit("").await?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
+    /// `None` unless `index` is valid. Without it, a scan would compute the term of every row.
+    async fn view(&self, prefix: &str, index: &Index) -> Result<Option<View>, PostgresFault> {
+        let store = Arc::clone(&self.inner);
+        let name = IndexSql::new(&store.tables, prefix).qualified_name(index);
+        let mut lease = store.client.lease(store.client.due()).await?;
+        lease.begin(&format!("{ONE_MOMENT}; {PLANNER_SETTINGS}")).await?;
+
+        let valid = lease.read(&Sql::new(IS_VALID, [Type::TEXT]), &[&name]).await?;
+        if valid.is_empty() {
+            lease.commit("").await?;
+            return Ok(None);
+        }
+        Ok(Some(View { store, lease, prefix: prefix.to_owned(), index: index.clone() }))
+    }
+}
+
+impl StateStoreInner {
     async fn keep_indexes(
         self: &Arc<Self>,
         declared: &Declaration,

@@ -7,7 +7,7 @@ use super::{
     Effort, Found, Ranked, STEP_MAX, Search, add_matches, check_size, keep_first, wrong_token,
 };
 use crate::{
-    Index, Indexed,
+    GetError, Index, IndexView, Indexed,
     api::{indexes::IndexKeeper, operation::read_class},
     codes,
     index::{Cursor, Plan, RangeReader},
@@ -38,6 +38,19 @@ enum Unserved {
     /// A scan may still do, since the metadata `prefix` narrows it.
     TooLarge,
     Failed(Fault),
+}
+
+/// Why an attempt to read an index has ended early.
+enum Stopped {
+    /// The component's policy may try again.
+    Store(GetError),
+    Unserved(Unserved),
+}
+
+impl From<Fault> for Stopped {
+    fn from(fault: Fault) -> Self {
+        Self::Unserved(fault.into())
+    }
 }
 
 impl From<Fault> for Unserved {
@@ -92,7 +105,6 @@ impl Search<'_> {
             }
         }
 
-        self.spent = Effort::default();
         if served.is_none() && is_unordered {
             // Without an order, a scan can stop when the page is full.
             query.sort_by([]);
@@ -112,13 +124,48 @@ impl Search<'_> {
         Ok(Some((page.into_iter().map(Ranked::into_found).collect(), token)))
     }
 
-    /// Merges the first results of each range of `plan`.
+    /// The first results of `plan`. Each attempt begins anew, since all its parts must be read at one moment.
     async fn read_index(
-        &mut self,
+        &self,
         indexed: &dyn Indexed,
         plan: &Plan<'_>,
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Ranked>, Unserved> {
+        let store = self.store;
+        let reading = move |_| self.attempt(indexed, plan, wanted);
+        let result = store.run("list", None, self.deadline, read_class, reading).await;
+        store.read(result, &codes::STATE_QUERY, "read an index of")?
+    }
+
+    /// The number is the revision that other reads report. A query has none.
+    async fn attempt(
+        &self,
+        indexed: &dyn Indexed,
+        plan: &Plan<'_>,
+        wanted: &Wanted<'_>,
+    ) -> Result<(Result<Vec<Ranked>, Unserved>, u64), GetError> {
+        let prefix = self.store.key_start();
+        let Some(mut view) = indexed.open_index(&prefix, plan.index).await? else {
+            return Ok((Err(Unserved::NotReady), 0));
+        };
+
+        let mut search = Search { spent: Effort::default(), unready_index: None, ..*self };
+        let outcome = match search.read_ranges(&mut *view, plan, wanted).await {
+            Ok(best) => Ok(best),
+            Err(Stopped::Unserved(why)) => Err(why),
+            Err(Stopped::Store(error)) => return Err(error),
+        };
+        view.close().await;
+        Ok((outcome, 0))
+    }
+
+    /// Merges the first results of each range of `plan`.
+    async fn read_ranges(
+        &mut self,
+        view: &mut dyn IndexView,
+        plan: &Plan<'_>,
+        wanted: &Wanted<'_>,
+    ) -> Result<Vec<Ranked>, Stopped> {
         let prefix = self.store.key_start();
         let mut readers = vec![RangeReader::unordered(plan, &prefix)];
         for values in &plan.ranges {
@@ -127,7 +174,7 @@ impl Search<'_> {
 
         let mut best = Vec::new();
         for reader in readers {
-            best.extend(self.read_range(indexed, reader, wanted).await?);
+            best.extend(self.read_range(view, reader, wanted).await?);
             keep_first(&mut best, wanted.count, wanted.query);
             check_size(&best)?;
         }
@@ -136,22 +183,18 @@ impl Search<'_> {
 
     async fn read_range(
         &mut self,
-        indexed: &dyn Indexed,
+        view: &mut dyn IndexView,
         mut reader: RangeReader<'_>,
         wanted: &Wanted<'_>,
-    ) -> Result<Vec<Ranked>, Unserved> {
-        let store = self.store;
+    ) -> Result<Vec<Ranked>, Stopped> {
         let mut best = Vec::new();
         // The entry after a full page shows that no other has the term of its last one.
         let mut step = wanted.count.saturating_add(1).min(STEP_MAX);
         while let Some(scan) = reader.next_scan(step) {
             if self.is_spent() {
-                return Err(Unserved::TooLarge);
+                return Err(Stopped::Unserved(Unserved::TooLarge));
             }
-            let scanning = |_| async { Ok((indexed.scan_index(&scan).await?, 0)) };
-            let result = store.run("list", None, self.deadline, read_class, scanning).await;
-            let page = store.read(result, &codes::STATE_QUERY, "read an index of")?;
-            let page = page.ok_or(Unserved::NotReady)?;
+            let page = view.scan(&scan).await.map_err(Stopped::Store)?;
             if page.last.is_some() {
                 step = step.saturating_mul(STEP_GROWTH).min(STEP_MAX);
             }
