@@ -238,6 +238,21 @@ fn a_server_may_speak_first_and_each_kind_of_end_reaches_the_other_side() -> Res
 }
 
 #[test]
+fn a_killed_gateway_leaves_no_stream_that_looks_complete() -> Result<()> {
+    let port = ports::free();
+    let backend = Backend::at(ports::free())?;
+    let routes = gateway(&[port]) + &route(port, &[(backend.port, 1)], DEFAULTS);
+    let mut node = Start::gateway(ports::free(), &routes).ready()?;
+
+    let mut client = connect(port)?;
+    let mut server = backend.accept();
+    assert!(passes(&mut client, &mut server));
+    node.kill()?;
+    assert!(is_reset(&mut client) && is_reset(&mut server));
+    Ok(())
+}
+
+#[test]
 fn limits_apply_to_open_connections_and_a_removed_route_drains() -> Result<()> {
     let port = ports::free();
     let backend = Backend::at(ports::free())?;

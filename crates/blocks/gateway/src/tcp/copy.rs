@@ -8,7 +8,7 @@ use outrigger_server::metrics::AtomicCounter;
 use std::{
     cell::RefCell,
     future::{pending, poll_fn},
-    io,
+    io::{self, ErrorKind},
     pin::{Pin, pin},
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     task::{Context, Poll, ready},
@@ -40,13 +40,13 @@ pub(super) struct Activity<'a> {
     world: &'a dyn World,
     /// When a byte last passed, as a [`Mono`].
     last: AtomicU64,
-    /// Whether a write has met a reset. The system reports that only once, so the next read finds what looks like a regular end.
-    was_reset: AtomicBool,
+    /// Whether a write has met a reset or a timeout. The system reports that only once, so the next read finds what looks like a regular end.
+    is_broken: AtomicBool,
 }
 
 impl<'a> Activity<'a> {
     pub(super) fn new(world: &'a dyn World) -> Self {
-        Self { world, last: AtomicU64::new(world.mono().0), was_reset: AtomicBool::new(false) }
+        Self { world, last: AtomicU64::new(world.mono().0), is_broken: AtomicBool::new(false) }
     }
 
     fn note(&self) {
@@ -88,8 +88,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Direction<R, W> {
             Err(Broken::Sender) => End::Reset,
             // The other direction goes on: a server that hangs up has often said why just before.
             Err(Broken::Receiver(error)) => {
-                if error.kind() == io::ErrorKind::ConnectionReset {
-                    activity.was_reset.store(true, Relaxed);
+                // These two follow a regular end of the receiver's own stream, or an error that a read has reported.
+                if !matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::NotConnected) {
+                    activity.is_broken.store(true, Relaxed);
                 }
                 End::Closed
             }
@@ -105,7 +106,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Direction<R, W> {
             }
         }
 
-        if activity.was_reset.load(Relaxed) {
+        if activity.is_broken.load(Relaxed) {
             return Err(Broken::Sender);
         }
         self.to.shutdown().await.map_err(Broken::Receiver)
@@ -117,7 +118,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Direction<R, W> {
         while !rest.is_empty() {
             let written = self.to.write(rest).await?;
             if written == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
+                return Err(ErrorKind::WriteZero.into());
             }
             rest = &rest[written..];
             activity.note();
@@ -187,8 +188,55 @@ mod tests {
     use super::{Activity, Direction, End, HALF_CLOSED_IDLE_MAX, both_ways};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
-    use std::time::Duration;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
+    use std::{
+        io::{self, ErrorKind},
+        pin::Pin,
+        task::{Context, Poll},
+        time::Duration,
+    };
+    use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
+
+    /// A receiver whose writes fail.
+    struct Failing(ErrorKind);
+
+    impl AsyncWrite for Failing {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            _: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            Poll::Ready(Err(self.0.into()))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_that_only_a_write_has_seen_is_no_regular_end() {
+        for (error, expected) in [
+            (ErrorKind::ConnectionReset, End::Reset),
+            (ErrorKind::TimedOut, End::Reset),
+            (ErrorKind::HostUnreachable, End::Reset),
+            (ErrorKind::BrokenPipe, End::Closed),
+        ] {
+            let world = SimWorld::new(1);
+            let activity = Activity::new(&*world);
+            let direction = |from: &'static [u8]| Direction {
+                from,
+                to: Failing(error),
+                unsent: Vec::new(),
+                bytes: Default::default(),
+            };
+            direction(b"request").run(&activity).await;
+            assert_eq!(direction(b"").run(&activity).await, expected, "{error}");
+        }
+    }
 
     /// Copies between the two, of which `backend` first gets `hello `.
     async fn relay(client: DuplexStream, backend: DuplexStream, activity: &Activity<'_>) -> End {

@@ -13,6 +13,7 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_kernel::{Deadline, World, within};
 use outrigger_server::{Host, RawConnection, problems::ListedProblem};
 use parking_lot::Mutex;
+use socket2::SockRef;
 use std::{
     collections::BTreeMap,
     future::pending,
@@ -121,6 +122,7 @@ impl Relay {
     }
 
     async fn serve(&self, host: &Host, address: SocketAddr, mut client: RawConnection) {
+        prepare(&client.socket);
         let began = host.world.mono();
         let mut record = Relayed { client: client.source, route: None, backend: None, began };
         // Boxed, so that an open connection does not keep the memory for a TLS parser.
@@ -131,7 +133,7 @@ impl Relay {
             Err(refusal) => refusal,
         };
 
-        reset_unless_closed(&client.socket, outcome);
+        finish(&client.socket, outcome);
         metrics::relayed(host, &record, outcome);
     }
 
@@ -190,6 +192,7 @@ impl Relay {
 
     async fn pass(&self, host: &Host, client: &mut TcpStream, opened: Opened<'_>) -> Outcome {
         let Opened { link, mut socket, unsent } = opened;
+        prepare(&socket);
         let activity = Activity::new(&*host.world);
         let [sent, received] = metrics::relayed_bytes(host, &link.route.name);
         let (from_client, to_client) = client.split();
@@ -208,7 +211,7 @@ impl Relay {
                 End::Idle => Outcome::Idle,
             },
         };
-        reset_unless_closed(&socket, outcome);
+        finish(&socket, outcome);
         outcome
     }
 
@@ -281,10 +284,17 @@ async fn until(world: &dyn World, deadline: Option<Deadline>) {
     }
 }
 
-/// After a regular close, the receiver could take a part of a stream for all of it.
-fn reset_unless_closed(socket: &TcpStream, outcome: Outcome) {
-    if outcome != Outcome::Closed {
-        // It fails only for a connection that has ended anyway.
-        drop(socket.set_zero_linger());
+/// Sets the options of either side's socket. That fails only for a connection that has ended anyway.
+fn prepare(socket: &TcpStream) {
+    let socket = SockRef::from(socket);
+    // Closing it now sends a reset, even if this process is killed. After a regular close, the receiver could take a part of a
+    // stream for all of it.
+    drop(socket.set_linger(Some(Duration::ZERO)));
+}
+
+/// Lets `socket` close regularly if both streams are complete.
+fn finish(socket: &TcpStream, outcome: Outcome) {
+    if outcome == Outcome::Closed {
+        drop(SockRef::from(socket).set_linger(None));
     }
 }
