@@ -237,6 +237,35 @@ fn a_server_may_speak_first_and_each_kind_of_end_reaches_the_other_side() -> Res
     Ok(())
 }
 
+/// Whatever waits in its sockets reaches the receiver unseen, while the idle time runs.
+#[test]
+#[cfg(target_os = "linux")]
+fn the_gateway_reads_little_ahead_of_a_slow_receiver() -> Result<()> {
+    const AHEAD_BYTES_MAX: u64 = 1 << 20;
+    let port = ports::free();
+    let backend = Backend::at(ports::free())?;
+    let routes = gateway(&[port]) + &route(port, &[(backend.port, 1)], DEFAULTS);
+    let node = Start::gateway(ports::free(), &routes).ready()?;
+
+    let client = connect(port)?;
+    let server = backend.accept();
+    for mut sender in [&client, &server] {
+        sender.set_write_timeout(Some(std::time::Duration::from_millis(100)))?;
+        while sender.write_all(&[0; 4096]).is_ok() {}
+    }
+
+    let metrics = http::send(node.ports.metrics, "GET", "/metrics", &[], b"")?.text();
+    let counters =
+        metrics.lines().filter(|line| line.starts_with("outrigger_gateway_relayed_bytes"));
+    let counters = Vec::from_iter(counters);
+    assert_eq!(counters.len(), 2);
+    for counter in counters {
+        let bytes: u64 = counter.rsplit(' ').next().unwrap().parse()?;
+        assert!(bytes < AHEAD_BYTES_MAX, "{counter}");
+    }
+    Ok(())
+}
+
 #[test]
 fn a_killed_gateway_leaves_no_stream_that_looks_complete() -> Result<()> {
     let port = ports::free();

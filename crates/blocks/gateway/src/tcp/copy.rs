@@ -7,7 +7,7 @@ use outrigger_kernel::{Mono, World};
 use outrigger_server::metrics::AtomicCounter;
 use std::{
     cell::RefCell,
-    future::{pending, poll_fn},
+    future::poll_fn,
     io::{self, ErrorKind},
     pin::{Pin, pin},
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -15,10 +15,11 @@ use std::{
     time::Duration,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio_util::sync::CancellationToken;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// Nothing is read from a side that has closed its half, so nothing else would tell that it has gone altogether.
-const HALF_CLOSED_IDLE_MAX: Duration = Duration::from_secs(5 * 60);
+const HALF_CLOSED_IDLE_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
 thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES]);
@@ -31,8 +32,6 @@ pub(super) enum End {
     Closed,
     /// One side has broken its stream off. The other must get a reset too.
     Reset,
-    /// One side has closed its half, and the other has stayed silent.
-    Idle,
 }
 
 /// What the two directions of a connection share.
@@ -42,20 +41,30 @@ pub(super) struct Activity<'a> {
     last: AtomicU64,
     /// Whether a write has met a reset or a timeout. The system reports that only once, so the next read finds what looks like a regular end.
     is_broken: AtomicBool,
+    /// Cancelled when the first direction has ended.
+    half_closed: CancellationToken,
 }
 
 impl<'a> Activity<'a> {
     pub(super) fn new(world: &'a dyn World) -> Self {
-        Self { world, last: AtomicU64::new(world.mono().0), is_broken: AtomicBool::new(false) }
+        Self {
+            world,
+            last: AtomicU64::new(world.mono().0),
+            is_broken: AtomicBool::new(false),
+            half_closed: CancellationToken::new(),
+        }
     }
 
     fn note(&self) {
         self.last.store(self.world.mono().0, Relaxed);
     }
 
-    /// Returns once no byte has passed for `limit`, and never without one.
+    /// Returns once no byte has passed for `limit`. Without one, only a half-closed connection can be idle.
     pub(super) async fn idle_for(&self, limit: Option<Duration>) {
-        let Some(limit) = limit else { return pending().await };
+        if limit.is_none() {
+            self.half_closed.cancelled().await;
+        }
+        let limit = limit.unwrap_or(HALF_CLOSED_IDLE_DEFAULT);
         loop {
             let idle = self.world.mono().since(Mono(self.last.load(Relaxed)));
             if idle >= limit {
@@ -176,16 +185,13 @@ pub(super) async fn both_ways<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
     // The end of a stream counts as activity: it may be what the other side has waited for.
     activity.note();
-    let remaining = if has_one_ended { other } else { one };
-    tokio::select! {
-        end = remaining => end,
-        () = activity.idle_for(Some(HALF_CLOSED_IDLE_MAX)) => End::Idle,
-    }
+    activity.half_closed.cancel();
+    if has_one_ended { other.await } else { one.await }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Activity, Direction, End, HALF_CLOSED_IDLE_MAX, both_ways};
+    use super::{Activity, Direction, End, HALF_CLOSED_IDLE_DEFAULT, both_ways};
     use outrigger_kernel::World;
     use outrigger_sim::SimWorld;
     use std::{
@@ -271,7 +277,7 @@ mod tests {
         let echoing = async {
             let mut received = Vec::new();
             backend.read_to_end(&mut received).await.unwrap();
-            world.sleep(HALF_CLOSED_IDLE_MAX / 2).await;
+            world.sleep(HALF_CLOSED_IDLE_DEFAULT / 2).await;
             backend.write_all(&received).await.unwrap();
             backend.shutdown().await.unwrap();
         };
@@ -281,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_only_a_half_closed_connection() {
+    async fn only_a_half_closed_connection_has_a_default_idle_time() {
         const DAY: Duration = Duration::from_secs(86_400);
         let world = SimWorld::new(1);
         let activity = Activity::new(&*world);
@@ -293,9 +299,17 @@ mod tests {
             world.sleep(DAY).await;
             client.shutdown().await.unwrap();
         };
-        let (end, ()) = tokio::join!(relay(near, far, &activity), leaving);
-        assert_eq!(end, End::Idle);
-        assert_eq!(world.mono().since(began).as_secs(), (DAY + HALF_CLOSED_IDLE_MAX).as_secs());
+        let waiting = async {
+            tokio::join!(leaving, activity.idle_for(None));
+            let by_default = world.mono().since(began);
+            activity.idle_for(Some(DAY)).await;
+            [by_default, world.mono().since(began)].map(|time| time.as_secs())
+        };
+        let expected = [DAY + HALF_CLOSED_IDLE_DEFAULT, DAY * 2].map(|time| time.as_secs());
+        tokio::select! {
+            end = relay(near, far, &activity) => panic!("{end:?}"),
+            times = waiting => assert_eq!(times, expected),
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -26,6 +26,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How long a client may take for its `ClientHello`.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
+/// What waits in the kernel for a slow receiver. By default that is megabytes, and the connection seems idle while they drain.
+const KERNEL_UNSENT_BYTES: u32 = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Relay {
@@ -208,7 +210,6 @@ impl Relay {
             end = copy::both_ways(&mut up, &mut down, &activity) => match end {
                 End::Closed => Outcome::Closed,
                 End::Reset => Outcome::Reset,
-                End::Idle => Outcome::Idle,
             },
         };
         finish(&socket, outcome);
@@ -290,6 +291,7 @@ fn prepare(socket: &TcpStream) {
     // Closing it now sends a reset, even if this process is killed. After a regular close, the receiver could take a part of a
     // stream for all of it.
     drop(socket.set_linger(Some(Duration::ZERO)));
+    drop(outrigger_platform::limit_unsent_bytes(&socket, KERNEL_UNSENT_BYTES));
 }
 
 /// Lets `socket` close regularly if both streams are complete.
