@@ -17,7 +17,7 @@ use crate::{
     },
 };
 use outrigger_gateway::resolved::Resolved;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 /// Sorts after every rank that begins with a time.
@@ -55,8 +55,21 @@ impl Planner<'_> {
         let mut route = earlier.unwrap_or_else(|| Route {
             rules: Vec::new(),
             needs: Files::new(),
+            // The mistake may be in them.
+            annotations: Map::new(),
             ..invalid.clone()
         });
+
+        // Such a route asks for its policy in an annotation, so all of it is guarded.
+        if invalid.is_tcp() && !invalid.annotations.is_empty() && route.rules.is_empty() {
+            let backend = route.missing_tcp_backend();
+            route.rules.push(json!({"backendRefs": [backend]}));
+            if self.compiler.check(&files_of(gateway, [&route])).is_err() {
+                route.rules.clear();
+            }
+            return route;
+        }
+
         let in_force = Vec::from_iter(
             guarded_matches(&route).into_iter().map(|(condition, _)| condition.clone()),
         );

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     api::{SERVICE, items},
     gateways::{
-        cluster::{COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, TCP_ROUTE, TLS_ROUTE, members, text},
+        cluster::{COMPOSITION, ENDPOINT, GRPC_ROUTE, Key, members, text},
         documents::Files,
     },
 };
@@ -46,7 +46,7 @@ impl Planner<'_> {
             parents: Vec::new(),
         };
         route.resolved.rank = rank(key, object);
-        if [TCP_ROUTE.name, TLS_ROUTE.name].contains(&key.kind.name) {
+        if route.is_tcp() {
             self.translate_tcp_route(gateway, &mut route, object, spec);
             return route;
         }

@@ -8,13 +8,25 @@ use super::{
 };
 use crate::{
     api::{SERVICE, items},
-    gateways::cluster::{TCP_ROUTE, members},
+    gateways::cluster::{TCP_ROUTE, TLS_ROUTE, members},
 };
 use outrigger_resources::gateway::TcpRoute;
 use serde_json::{Value, json};
 
 /// The name of a backend whose share of the connections is rejected. No Service can have it.
 const MISSING: &str = "_missing";
+
+impl Route {
+    pub(super) fn is_tcp(&self) -> bool {
+        [TCP_ROUTE.name, TLS_ROUTE.name].contains(&self.key.kind.name)
+    }
+
+    /// A reference to a backend whose share of the connections is rejected.
+    pub(super) fn missing_tcp_backend(&mut self) -> Value {
+        self.resolved.missing.insert(MISSING.to_owned());
+        json!({"name": MISSING, "port": 1})
+    }
+}
 
 impl Planner<'_> {
     /// The policy is always that of the current `object`, even with the `spec` of its last good version.
@@ -48,10 +60,7 @@ impl Planner<'_> {
                 let backend = self.tcp_backend(gateway, route, reference);
                 let mut backend = match route.note(backend) {
                     Some(backend) if !lacks_policy => backend,
-                    _ => {
-                        route.resolved.missing.insert(MISSING.to_owned());
-                        json!({"name": MISSING, "port": 1})
-                    }
+                    _ => route.missing_tcp_backend(),
                 };
                 backend["weight"] = reference["weight"].clone();
                 backends.push(without_empty_fields(&backend));

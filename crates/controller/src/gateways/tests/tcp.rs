@@ -176,11 +176,25 @@ async fn a_route_leads_nowhere_unless_its_policy_is_in_force() {
 
     scene.put(POLICY, "edge/office", "spec: {apiKey: {}}");
     assert_eq!(scene.status_of(TCP_ROUTE, "edge/a"), "!Accepted:UnsupportedValue ResolvedRefs");
-    assert!(scene.targets().is_empty());
+    assert_eq!(scene.targets(), [MISSING]);
 
     let misspelt =
         "metadata: {annotations: {outrigger.dev/policy: null, outrigger.dev/polcy: office}}";
     scene.put(TCP_ROUTE, "edge/a", misspelt);
     assert_eq!(scene.status_of(TCP_ROUTE, "edge/a"), "!Accepted:UnsupportedValue ResolvedRefs");
-    assert!(scene.targets().is_empty());
+    assert_eq!(scene.targets(), [MISSING]);
+}
+
+#[tokio::test]
+async fn a_wider_route_does_not_get_the_name_of_a_refused_route_with_a_policy() {
+    let mut scene = scene();
+    scene.tcp_route(TLS_ROUTE, "edge/all", "", "{name: web, port: 80}");
+    scene.tcp_route(TLS_ROUTE, "edge/admin", "", "{name: web, port: 80}");
+    scene.put(POLICY, "edge/office", "spec: {addresses: {allow: [10.0.0.0/8]}}");
+    scene.put(TLS_ROUTE, "edge/admin", "spec: {hostnames: [admin.a.test]}");
+    scene.put(TLS_ROUTE, "edge/admin", "metadata: {annotations: {outrigger.dev/policy: office}}");
+    assert_eq!(scene.targets(), [HOST.to_owned(), format!("office_edge, {HOST}")]);
+
+    scene.put(POLICY, "edge/office", "spec: {apiKey: {}}");
+    assert_eq!(scene.targets(), [HOST, MISSING]);
 }
