@@ -348,8 +348,12 @@ fn indexes_that_could_not_work_are_refused() -> Result<()> {
         ("state.cached", ("store", "statestore"), "the store behind the cache"),
     ] {
         let text = file("orders", kind, "v1", &[entry, ("indexes", "city")]);
-        let mut node =
-            Start::sidecar("shop").components().resource("store.yaml", &text).launch()?;
+        // The embedded store has indexes, also in the place of Redis.
+        let mut node = Start::sidecar("shop")
+            .flag("--components", "real")
+            .resource("behind.yaml", &file("statestore", "state.outrigger", "v1", &[]))
+            .resource("store.yaml", &text)
+            .launch()?;
         assert!(!node.wait(SOON)?.success());
         assert!(node.log().contains(expected), "{}", node.log());
     }
