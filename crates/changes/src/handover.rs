@@ -33,10 +33,10 @@ pub async fn is_drained(
     queues.retain(|open| queue_id(app.name, &open.queue).as_deref() == Some(id));
     // Two caches of one store have the same id, and the name chooses between them. Without the store, neither can be looked into.
     if queues.len() > 1 {
-        drop(app.resolve_names(&mut queues, app.response_deadline()).await);
+        drop(app.resolve_names(&mut queues).await);
     }
     let open = queues.into_iter().max_by_key(|open| open.queue.name == name)?;
-    Some(drain(app.world, &open).await != Work::Attended)
+    Some(drain(app, &open).await != Work::Attended)
 }
 
 /// Whether one of `components` passes on the work of `queue`.
@@ -61,7 +61,7 @@ pub async fn work_in(
     queue: &Queue,
 ) -> Result<Work, Unchecked> {
     Ok(match find(app, components, queue).await? {
-        Some(open) => drain(app.world, &open).await,
+        Some(open) => drain(app, &open).await,
         None => Work::Empty,
     })
 }
@@ -72,7 +72,7 @@ async fn find(
     queue: &Queue,
 ) -> Result<Option<OpenQueue>, Unchecked> {
     let mut queues = app.open_queues(components);
-    app.resolve_names(&mut queues, app.response_deadline()).await?;
+    app.resolve_names(&mut queues).await?;
     Ok(queues.into_iter().find(|open| open.queue.serves(queue)))
 }
 

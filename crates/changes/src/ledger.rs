@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::try_join3;
 use outrigger_actors::api::{forget_store, recorded_store};
 use outrigger_events::Relay;
-use outrigger_kernel::{AppName, StorageName};
+use outrigger_kernel::{AppName, StorageName, within};
 use outrigger_keyspace::{Corrupt, Level, Record as _, Space, StoreFault, Table, Write};
 use outrigger_server::{
     Components,
@@ -98,7 +98,7 @@ impl Ledger<'_> {
         let Some(space) = &self.0.space else { return Ok(Remembered::default()) };
         // A missing record hides no work, so records that cannot be read keep no pod out.
         let records = async {
-            match self.ask(self.records(space)).await {
+            match self.0.ask(self.records(space)).await {
                 Err(_) if self.0.is_pod => Ok(BTreeMap::new()),
                 records => records,
             }
@@ -115,7 +115,7 @@ impl Ledger<'_> {
         let Some(space) = &self.0.space else { return Ok(()) };
         let key = |name: &String| RECORDS.key(&(self.0.storage_name(), name.clone()));
         let mut writes = Vec::new();
-        for name in self.ask(self.records(space)).await?.keys() {
+        for name in self.0.ask(self.records(space)).await?.keys() {
             if !setup.records.contains_key(name) && !setup.withdrawn.contains(name) {
                 writes.push(Write::Delete { key: key(name) });
             }
@@ -129,7 +129,7 @@ impl Ledger<'_> {
         if writes.is_empty() {
             return Ok(());
         }
-        self.ask(async { Ok(space.write(writes).await?) }).await.map(drop)
+        self.commit(async { Ok(space.write(writes).await?) }).await.map(drop)
     }
 
     /// The released queues and the replaced defaults.
@@ -137,7 +137,8 @@ impl Ledger<'_> {
     /// # Errors
     /// If the store cannot be read.
     pub async fn history(&self) -> Result<History, Unchecked> {
-        self.update(&|_| {}).await
+        let Some(space) = &self.0.space else { return Ok(History::default()) };
+        self.0.ask(History::read(space, &self.0.storage_name())).await
     }
 
     /// The store with which a runtime last began to host actors.
@@ -146,12 +147,12 @@ impl Ledger<'_> {
     /// If the store cannot be read.
     pub async fn actor_store(&self) -> Result<Option<String>, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(None) };
-        self.ask(recorded_store(space, &self.0.storage_name())).await
+        self.0.ask(recorded_store(space, &self.0.storage_name())).await
     }
 
     pub(crate) async fn forget_actor_store(&self) -> Result<(), Unchecked> {
         let Some(space) = &self.0.space else { return Ok(()) };
-        self.ask(forget_store(space, &self.0.storage_name())).await
+        self.commit(forget_store(space, &self.0.storage_name())).await
     }
 
     /// Notes that the app goes on without the queues with these ids.
@@ -228,13 +229,15 @@ impl Ledger<'_> {
     async fn update(&self, change: &(dyn Fn(&mut History) + Sync)) -> Result<History, Unchecked> {
         let Some(space) = &self.0.space else { return Ok(History::default()) };
         let deadline = self.0.response_deadline();
-        self.ask(History::update(space, &self.0.storage_name(), deadline, change)).await
+        self.commit(History::update(space, &self.0.storage_name(), deadline, change)).await
     }
 
-    async fn ask<T>(
+    /// A store may respond to reads and not to commits, so a commit has a timeout.
+    async fn commit<T>(
         &self,
         request: impl Future<Output = Result<T, StoreFault>>,
     ) -> Result<T, Unchecked> {
-        self.0.ask(self.0.response_deadline(), request).await
+        let response = within(self.0.world, self.0.response_deadline(), Box::pin(request)).await;
+        Ok(response.map_err(|_| Unchecked::Timeout)??)
     }
 }

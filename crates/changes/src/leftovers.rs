@@ -7,7 +7,7 @@ use crate::{
     review::SETTLING_TIME,
     rules::Rule,
     setup::Setup,
-    survey::{App, Timeouts, Unchecked},
+    survey::{App, Unchecked},
 };
 use futures_util::future::{join, join_all};
 use outrigger_kernel::{AppName, Wall};
@@ -78,7 +78,7 @@ async fn keep_recorded(app: &App<'_>, host: &Host) -> Infallible {
 async fn record(app: &App<'_>, host: &Host) -> Result<(), Unchecked> {
     let components = host.components.load_full();
     let mut queues = app.open_queues(&components);
-    app.resolve_names(&mut queues, app.response_deadline()).await?;
+    app.resolve_names(&mut queues).await?;
     Ledger(app).write(&Setup::of(&components).with_queues(&queues)).await
 }
 
@@ -92,8 +92,13 @@ struct Listed {
 impl Listed {
     async fn keep_current(&mut self, app: &App<'_>, host: &Arc<Host>) -> Infallible {
         loop {
-            let found =
-                app.search(&host.components.load_full(), Timeouts::of(SEARCH_TIMEOUT)).await;
+            let found = app.search(&host.components.load_full(), SEARCH_TIMEOUT).await;
+            if matches!(found.ordered_failure, Some(Unchecked::Timeout)) {
+                // What is listed stays so until the store is back.
+                app.world.sleep(BUSY_INTERVAL).await;
+                continue;
+            }
+
             let is_complete = found.is_complete();
             let facts = Facts { backlog: found.backlog, ..Facts::default() };
             let steps = plan(&Setup::default(), &found.setup, &facts).steps;

@@ -18,6 +18,7 @@
 //! | `wording.rs`, [`moves`] | a step as a message; a move from the embedded store | no |
 //! | [`ledger`] | the stored records, with what earlier releases have stored | yes |
 //! | `survey.rs`, `sagas.rs` | the facts, from the blocks | yes |
+//! | `first_look.rs` | what a start reads, and when it does without | yes |
 //! | [`review`] | gathers the facts of each occasion, and plans | yes |
 //! | [`handover`], [`leftovers`] | what follows a change: former components finish their work, and what is left is listed | yes |
 //!
@@ -27,6 +28,7 @@
 //! The invariant: acknowledged work is passed on by some component, or the change says where it stays.
 #![forbid(unsafe_code)]
 
+mod first_look;
 pub mod handover;
 pub mod ledger;
 pub mod leftovers;
@@ -46,5 +48,5 @@ pub use partial::Partial;
 pub use planner::{Detail, Facts, Outage, Plan, SagaFinding, Step, plan};
 pub use rules::{Occasion, Rule, Until, Verdict};
 pub use setup::{Documents, IdleOutbox, Record, Setup};
-pub use survey::{App, OtherRuntimes, PingError, Unchecked, ping};
+pub use survey::{App, OtherRuntimes, PingError, RESPONSE_TIMEOUT, Unchecked, ping};
 pub use wording::{ALLOW_LEFTOVERS_IN_POD, LEFT_BEHIND, POSTPONED};

@@ -2,11 +2,15 @@
 //!
 //! | | the setup before | the work | if the store does not respond |
 //! |---|---|---|---|
-//! | [`at_start`] | the ledger | a search, and a longer one on suspicion | it goes on |
-//! | [`at_reload`] | the components in use | asks those components | it goes on |
-//! | [`from_outside`] | the ledger | a search, and the word of the running runtimes | it fails; a pod needs only the ordered work |
+//! | [`at_start`] | the ledger | a search, and a longer one on suspicion | it warns and goes on; [`leftovers`](crate::leftovers) searches once the store is back |
+//! | [`at_reload`] | the components in use | asks those components | it goes on, unless a saga may have been renamed |
+//! | [`from_outside`] | the ledger | the same searches, and the word of the running runtimes | it fails; a pod needs only the ordered work |
+//!
+//! Each waits for the runtime's own store [for as long as that responds](App::while_store_responds). Only the search of an external
+//! database has a timeout, after which its queues count as unreachable.
 
 use crate::{
+    first_look::FirstLook,
     ledger::{Ledger, queue_id},
     moves::Move,
     partial::Partial,
@@ -14,21 +18,18 @@ use crate::{
     rules::{Rule, Until, Verdict},
     sagas::Sagas,
     setup::{Documents, Setup},
-    survey::{
-        App, OtherRuntimes, RESPONSE_TIMEOUT, SearchResult, Timeouts, Unchecked, drain, ping,
-    },
+    survey::{App, FIRST_SEARCH, OtherRuntimes, SearchResult, Unchecked, drain, ping},
     wording::how_to_empty,
 };
-use futures_util::future::{join_all, join3};
-use outrigger_kernel::{BoxFuture, Deadline, Wall, within};
+use futures_util::future::join_all;
+use outrigger_kernel::{BoxFuture, Wall};
 use outrigger_server::{
     Components,
     queues::{Backlog, CachedStore, Content, OpenQueue, Queue, Work},
 };
 use std::{collections::BTreeSet, time::Duration};
 
-/// How long stores are searched. Without a suspicion, one that is down or very large does not hold up a start.
-const FIRST_SEARCH: Duration = Duration::from_secs(1);
+/// How long external databases are searched if the first search has left a doubt, and no runtime of the app runs.
 const SEARCH_ON_SUSPICION: Duration = Duration::from_secs(15);
 /// How long a runtime that is stopping has to finish its work, and the lease of one that has crashed to end.
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
@@ -40,20 +41,12 @@ pub fn at_start<'a>(
     others: &'a dyn OtherRuntimes,
 ) -> BoxFuture<'a, Plan> {
     Box::pin(async move {
-        let ledger = Ledger(app);
-        let reading = within(app.world, Deadline::after(app.world, FIRST_SEARCH), ledger.read());
-        let sagas = async {
-            // A pod has chosen its sagas by the same rules.
-            if app.is_pod {
-                return None;
-            }
-            Sagas { loaded: &[], wanted: components, others }.find(app, FIRST_SEARCH).await
+        let Some(look) = FirstLook::take(app, components, others).await else {
+            return Plan::default();
         };
-
-        let searching = app.search(components, Timeouts::of(FIRST_SEARCH));
-        let (remembered, sagas, first) = join3(reading, sagas, searching).await;
-        let before = remembered.ok().and_then(Result::ok).unwrap_or_default().setup;
-        let sagas = sagas.unwrap_or_default();
+        let first = look.search;
+        let before = look.remembered.unwrap_or_default().setup;
+        let sagas = look.sagas.unwrap_or_default();
         let mut facts = Facts { backlog: first.backlog, sagas, ..app.facts() };
         let if_alone = plan(&before, &first.setup, &facts);
         let has_work = if_alone.has(&[Rule::Stranded, Rule::GivenUp, Rule::WorkWaits]);
@@ -72,7 +65,7 @@ pub fn at_start<'a>(
         if has_work {
             app.world.sleep(SETTLING_TIME).await;
         }
-        let second = app.search(components, Timeouts::of(SEARCH_ON_SUSPICION)).await;
+        let second = app.search(components, SEARCH_ON_SUSPICION).await;
         facts.backlog = merge_searches(&facts.backlog, &second, began);
         let wanted = if second.ordered_failure.is_none() { second.setup } else { first.setup };
         plan(&before, &wanted, &facts)
@@ -175,10 +168,10 @@ pub fn at_reload<'a>(
         }
 
         let sagas = Sagas { loaded: &old.workflows, wanted: new, others };
-        let sagas = match sagas.find(app, FIRST_SEARCH).await {
-            Some(findings) => findings,
-            None if sagas.may_have_rename() => vec![SagaFinding::Unchecked],
-            None => Vec::new(),
+        let sagas = match sagas.find(app).await {
+            Ok(findings) => findings,
+            Err(_) if sagas.may_have_rename() => vec![SagaFinding::Unchecked],
+            Err(_) => Vec::new(),
         };
         let mut trials = Vec::new();
         for name in changed.into_iter().filter(|name| before.records.contains_key(*name)) {
@@ -194,7 +187,7 @@ pub fn at_reload<'a>(
             let backlog = vec![backlog_of(open, Work::Attended)];
             let if_full = plan(&before, &wanted, &Facts { backlog, ..Facts::default() });
             if if_full.has(&[Rule::WorkWaits, Rule::BrokerMissing, Rule::RenamedWithLocks]) {
-                drains.push(async move { backlog_of(open, drain(app.world, open).await) });
+                drains.push(async move { backlog_of(open, drain(app, open).await) });
             }
         }
         facts.backlog = join_all(drains).await;
@@ -219,7 +212,7 @@ async fn queues_of_reload(
     // Caches that stay as they are keep their queues, whatever those are called. So most reloads do not wait for the store.
     if queues_of_writes(old_queues) != queues_of_writes(new_queues) {
         // If this fails, no new cache counts as an heir. The queues of the old ones are then looked into, by their carriers.
-        drop(app.resolve_names(&mut queues, app.response_deadline()).await);
+        drop(app.resolve_names(&mut queues).await);
     }
     let new_queues = queues.split_off(old_count);
     (queues, new_queues)
@@ -248,8 +241,7 @@ async fn refused_writes(
 
     // Without a host the search writes nothing, and pending writes are in no external system.
     let observer = App { host: None, ..app.clone() };
-    let timeouts = Timeouts { external: Duration::ZERO, whole: RESPONSE_TIMEOUT };
-    let SearchResult { setup, mut backlog, .. } = observer.search(components, timeouts).await;
+    let SearchResult { setup, mut backlog, .. } = observer.search(components, Duration::ZERO).await;
     let mut redirected = cached_stores(&setup);
     redirected.retain(|(_, store)| is_redirected(store));
     backlog.retain(|Backlog { queue, .. }| {
@@ -317,25 +309,20 @@ pub fn from_outside<'a>(
         let remembered = Ledger(app).read().await?;
         let before = &remembered.setup;
         let sagas = Sagas { loaded: &[], wanted: components, others };
-        let sagas = sagas.find(app, RESPONSE_TIMEOUT).await.ok_or(Unchecked::Timeout)?;
-        let timeouts = Timeouts { external: FIRST_SEARCH, whole: FIRST_SEARCH + RESPONSE_TIMEOUT };
-        let SearchResult { setup: mut wanted, backlog, ordered_failure, unordered_failure } =
-            app.search(components, timeouts).await;
-        if let Some(failure) = ordered_failure {
-            return Err(failure);
-        }
-        // A pod cannot overtake that work, and its start searches again. A plan for a user must not pass for lack of an answer.
-        if let Some(failure) = unordered_failure
-            && !app.is_pod
-        {
-            return Err(failure);
-        }
+        let sagas = sagas.find(app).await?;
+        let (mut wanted, backlog) = search_from_outside(app, components, FIRST_SEARCH).await?;
         wanted.withdrawn.extend(withdrawn);
 
         let is_running = !backlog.is_empty() && others.any_runs().await;
         let partial = app.is_pod.then(Partial::default);
         let mut facts =
             Facts { backlog, is_running, outages, sagas, moves, partial, ..app.facts() };
+        let is_in_doubt = plan(before, &wanted, &facts).has(&[Rule::WorkUnseen, Rule::Unreachable]);
+        if is_in_doubt && !is_running && !app.allows_leftovers {
+            // A start would search as long, and be refused for what it finds.
+            (_, facts.backlog) = search_from_outside(app, components, SEARCH_ON_SUSPICION).await?;
+        }
+
         let mut awaited = awaited_queues(&plan(before, &wanted, &facts));
         facts.released = left_earlier(&awaited, others).await;
         awaited.retain(|queue| !facts.released.contains(queue));
@@ -353,6 +340,25 @@ pub fn from_outside<'a>(
         }
         Ok(plan(before, &wanted, &facts))
     })
+}
+
+/// The setup of `components`, and the work that they do not pass on.
+async fn search_from_outside(
+    app: &App<'_>,
+    components: &Components,
+    timeout: Duration,
+) -> Result<(Setup, Vec<Backlog>), Unchecked> {
+    let found = Box::pin(app.search(components, timeout)).await;
+    if let Some(failure) = found.ordered_failure {
+        return Err(failure);
+    }
+    // A pod cannot overtake that work, and its start searches again. A plan for a user must not pass for lack of an answer.
+    if let Some(failure) = found.unordered_failure
+        && !app.is_pod
+    {
+        return Err(failure);
+    }
+    Ok((found.setup, found.backlog))
 }
 
 /// Lets later pods start with the same resources as this one, which is about to start by `plan`.

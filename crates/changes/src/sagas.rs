@@ -2,19 +2,14 @@
 
 use crate::{
     planner::SagaFinding,
-    survey::{App, OtherRuntimes},
+    survey::{App, OtherRuntimes, Unchecked},
 };
 use futures_util::future::try_join;
 use outrigger_events::api::PubsubComponent;
-use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::Space;
 use outrigger_resources::saga::{Definition, Trigger, WorkflowResource};
 use outrigger_sagas::api::renamed_triggers::{self, Hazard, RenamedTrigger};
 use outrigger_server::Components;
-use std::time::Duration;
-
-/// How long the store has to say whether a saga gets events.
-const QUIET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The sagas of an app before and after a change.
 pub(crate) struct Sagas<'a> {
@@ -25,13 +20,13 @@ pub(crate) struct Sagas<'a> {
 }
 
 impl Sagas<'_> {
-    /// `None` if the store does not respond within `timeout`.
-    pub(crate) async fn find(&self, app: &App<'_>, timeout: Duration) -> Option<Vec<SagaFinding>> {
-        let Some(space) = &app.space else { return Some(Vec::new()) };
+    /// What the store says about their names.
+    pub(crate) async fn find(&self, app: &App<'_>) -> Result<Vec<SagaFinding>, Unchecked> {
+        let Some(space) = &app.space else { return Ok(Vec::new()) };
         if app.allows_leftovers
             || self.wanted.workflows.iter().all(|workflow| self.is_loaded(workflow))
         {
-            return Some(Vec::new());
+            return Ok(Vec::new());
         }
 
         let storage_name = app.storage_name();
@@ -39,8 +34,7 @@ impl Sagas<'_> {
             renamed_triggers::find_conflict(space, &storage_name, self.wanted),
             renamed_triggers::find_in(space, &storage_name, app.name.id(), self.wanted),
         ));
-        let deadline = Deadline::after(app.world, timeout);
-        let (conflict, renames) = within(app.world, deadline, search).await.ok()?.ok()?;
+        let (conflict, renames) = app.ask(search).await?;
         let mut findings =
             Vec::from_iter(conflict.map(|conflict| SagaFinding::Conflict(conflict.to_string())));
         for RenamedTrigger { former, name, hazard } in renames {
@@ -50,7 +44,7 @@ impl Sagas<'_> {
             let hazard = hazard.to_string();
             findings.push(SagaFinding::Renamed { former, name, hazard, is_certain });
         }
-        Some(findings)
+        Ok(findings)
     }
 
     /// Whether one name has gone and another has come.
@@ -80,8 +74,7 @@ impl Sagas<'_> {
         }
         let storage_name = app.storage_name();
         let asking = Box::pin(renamed_triggers::is_quiet(space, &storage_name, name));
-        let deadline = Deadline::after(app.world, QUIET_TIMEOUT);
-        !matches!(within(app.world, deadline, asking).await, Ok(Ok(true)))
+        !matches!(app.while_store_responds(asking).await, Ok(Ok(true)))
     }
 
     /// A new group on an external broker may begin at the oldest event, however quiet the topic is.

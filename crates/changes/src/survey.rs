@@ -6,13 +6,17 @@ use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, Wall, World, w
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_server::{
     Blocks, Components, Host, Probe,
-    queues::{Backlog, OpenQueue, Queue, Work},
+    queues::{Backlog, Content, OpenQueue, Place, Queue, Work},
     roles::Search,
 };
 use std::{future::ready, sync::Arc, time::Duration};
 
-/// How long a system has to respond.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a system or another runtime has to respond.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before each ping of the runtime's own store, while a request to it is under way.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
+/// How long external databases are searched at first. Without a suspicion, one that is down or very large holds up no change.
+pub(crate) const FIRST_SEARCH: Duration = Duration::from_secs(1);
 /// How long a queue has to run empty before it counts as having work, and how often it is looked at meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,24 +65,6 @@ pub trait OtherRuntimes: Sync {
         is_released: bool,
     ) -> BoxFuture<'a, bool> {
         Box::pin(ready(is_released))
-    }
-}
-
-/// How long a search may take.
-#[derive(Clone, Copy)]
-pub(crate) struct Timeouts {
-    /// For external systems.
-    pub(crate) external: Duration,
-    /// For the whole answer of a block.
-    pub(crate) whole: Duration,
-}
-
-impl Timeouts {
-    /// The time that a block needs beyond its search, to return what it has found.
-    const MARGIN: Duration = Duration::from_millis(250);
-
-    pub(crate) const fn of(external: Duration) -> Self {
-        Self { external, whole: external.saturating_add(Self::MARGIN) }
     }
 }
 
@@ -138,13 +124,9 @@ impl App<'_> {
     }
 
     /// Gives `queues` the names under which they are stored. If it fails, it has changed none.
-    pub(crate) async fn resolve_names(
-        &self,
-        queues: &mut [OpenQueue],
-        deadline: Deadline,
-    ) -> Result<(), Unchecked> {
+    pub(crate) async fn resolve_names(&self, queues: &mut [OpenQueue]) -> Result<(), Unchecked> {
         let lookups = Vec::from_iter(queues.iter().map(|open| open.carrier.stored_name()));
-        let names = self.ask(deadline, try_join_all(lookups)).await?;
+        let names = self.ask(try_join_all(lookups)).await?;
         for (open, name) in queues.iter_mut().zip(names) {
             if let Some(name) = name {
                 open.queue.name = name;
@@ -153,27 +135,26 @@ impl App<'_> {
         Ok(())
     }
 
-    /// Searches the stores for work that none of `components` passes on.
-    pub(crate) async fn search(&self, components: &Components, timeouts: Timeouts) -> SearchResult {
+    /// Searches the stores for work that none of `components` passes on. `timeout` is only for external systems.
+    pub(crate) async fn search(&self, components: &Components, timeout: Duration) -> SearchResult {
         let mut queues = self.open_queues(components);
         let mut found = SearchResult::default();
         if let Some(space) = &self.space {
-            let deadline = Deadline::after(self.world, timeouts.whole);
             let search = Search {
                 space,
                 app: self.name,
                 host: self.host,
                 components,
                 open: &without_carriers(&queues),
-                deadline: Deadline::after(self.world, timeouts.external),
+                timeout,
             };
 
             let mut unordered = Vec::new();
             for block in self.blocks.queues() {
-                unordered.push(self.ask(deadline, block.search_unordered(search)));
+                unordered.push(self.ask(block.search_unordered(search)));
             }
 
-            let ordered = self.search_ordered(search, &mut queues, deadline);
+            let ordered = self.search_ordered(search, &mut queues);
             let (ordered, unordered) = join(ordered, join_all(unordered)).await;
             match ordered {
                 Ok(backlog) => found.backlog = backlog,
@@ -194,26 +175,57 @@ impl App<'_> {
         &self,
         search: Search<'_>,
         queues: &mut [OpenQueue],
-        deadline: Deadline,
     ) -> Result<Vec<Backlog>, Unchecked> {
         // Without its stored name, an inherited queue would seem to be left behind.
-        self.resolve_names(queues, deadline).await?;
+        self.resolve_names(queues).await?;
         let open = without_carriers(queues);
         let mut searches = Vec::new();
         for block in self.blocks.queues() {
             searches.push(block.search_ordered(Search { open: &open, ..search }));
         }
-        Ok(self.ask(deadline, try_join_all(searches)).await?.concat())
+        Ok(self.ask(try_join_all(searches)).await?.concat())
     }
 
-    /// Waits for a `request` to the runtime's own store.
+    /// Waits for a `read` of the runtime's own store, [while that responds](Self::while_store_responds).
     pub(crate) async fn ask<T>(
         &self,
-        deadline: Deadline,
-        request: impl Future<Output = Result<T, StoreFault>>,
+        read: impl Future<Output = Result<T, StoreFault>>,
     ) -> Result<T, Unchecked> {
-        let response = within(self.world, deadline, Box::pin(request)).await;
-        Ok(response.map_err(|_| Unchecked::Timeout)??)
+        Ok(self.while_store_responds(read).await??)
+    }
+
+    /// Waits for `reads` of the runtime's own store, however long they take. A timeout would give a change another verdict on a
+    /// busy machine, or with a large store. Pings tell such a store from one that is down.
+    ///
+    /// # Errors
+    /// If the store has not responded to a ping for [`RESPONSE_TIMEOUT`].
+    pub async fn while_store_responds<T>(
+        &self,
+        reads: impl Future<Output = T>,
+    ) -> Result<T, Unchecked> {
+        tokio::select! {
+            biased;
+            response = Box::pin(reads) => Ok(response),
+            () = Box::pin(self.until_store_is_down()) => Err(Unchecked::Timeout),
+        }
+    }
+
+    async fn until_store_is_down(&self) {
+        let Some(space) = &self.space else { return self.world.sleep(RESPONSE_TIMEOUT).await };
+        loop {
+            self.world.sleep(PING_INTERVAL).await;
+            let pinging = async {
+                while space.ping().await.is_err() {
+                    self.world.sleep(PING_INTERVAL).await;
+                }
+            };
+
+            // A store in this process can only be slow. If it has failed, the reads say so.
+            let is_silent = within(self.world, self.response_deadline(), pinging).await.is_err();
+            if is_silent && space.can_be_unavailable() {
+                return;
+            }
+        }
     }
 
     /// Until when a system that is asked now has to respond.
@@ -227,11 +239,19 @@ fn without_carriers(queues: &[OpenQueue]) -> Vec<Queue> {
 }
 
 /// Gives the work that is in `queue` now a moment to leave it. Returns what is left of that work.
-pub(crate) async fn drain(world: &dyn World, queue: &OpenQueue) -> Work {
+pub(crate) async fn drain(app: &App<'_>, open: &OpenQueue) -> Work {
+    let world = app.world;
     let began = world.wall();
     let deadline = Deadline::after(world, DRAIN_TIMEOUT);
+    // Every other queue is in the runtime's own store, wherever its work goes.
+    let is_external = matches!(open.queue.content, Content::Outbox(Place::External(_)));
     loop {
-        let work = work_from(world, queue, began).await;
+        let work = if is_external {
+            work_from(world, open, began).await
+        } else {
+            let looking = app.while_store_responds(open.carrier.work_from(began));
+            looking.await.unwrap_or(Work::Unreachable)
+        };
         if work != Work::Attended || deadline.expired(world.mono()) {
             return work;
         }

@@ -2,7 +2,7 @@
 
 use crate::{Node, siblings::Siblings};
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use outrigger_changes::OtherRuntimes;
+use outrigger_changes::{OtherRuntimes, RESPONSE_TIMEOUT};
 use outrigger_coordination::{Registry, RegistryError};
 use outrigger_kernel::{AppName, BoxFuture, Deadline, StorageName, within};
 use outrigger_membership::peers::PeerProcesses;
@@ -13,8 +13,6 @@ use outrigger_server::{
 use outrigger_telemetry::logging::NOTICE;
 use std::{future::ready, io::ErrorKind, time::Duration};
 
-/// How long another runtime has to show that it runs.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ASKING_PAUSE: Duration = Duration::from_millis(500);
 
 /// The runtimes of `app` in other processes.
@@ -24,27 +22,23 @@ pub(crate) struct Others<'a> {
 }
 
 impl Others<'_> {
-    /// Those that may be running; `None` if the registry does not say in time.
+    /// Those that may be running; `None` if that cannot be found out.
     async fn siblings(&self) -> Option<Siblings<'_>> {
-        let world = &*self.node.world;
-        let finding = Box::pin(async {
-            Some(Siblings::find(self.node, self.app).await.ok()?.without_ended().await)
-        });
-        within(world, Deadline::after(world, ANSWER_WITHIN), finding).await.ok()?
+        let app = self.node.changing(self.app, None);
+        let finding = Siblings::find(self.node, self.app);
+        let registered = app.while_store_responds(finding).await.ok()?.ok()?;
+        let deadline = Deadline::after(app.world, RESPONSE_TIMEOUT);
+        within(app.world, deadline, Box::pin(registered.without_ended())).await.ok()
     }
 }
 
 impl OtherRuntimes for Others<'_> {
     fn any_runs(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            let world = &*self.node.world;
             let is_app = |app: &StorageName| app.name() == self.app;
-            let asking = any_runs_elsewhere(self.node, &is_app, ANSWER_WITHIN);
-            // This limit includes the reading of the registry.
-            matches!(
-                within(world, Deadline::after(world, ANSWER_WITHIN), asking).await,
-                Ok(Ok(true))
-            )
+            let asking = any_runs_elsewhere(self.node, &is_app, RESPONSE_TIMEOUT);
+            let app = self.node.changing(self.app, None);
+            matches!(app.while_store_responds(asking).await, Ok(Ok(true)))
         })
     }
 

@@ -7,7 +7,7 @@ use crate::{Node, feed::component_key};
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_changes::{
-    OtherRuntimes,
+    OtherRuntimes, RESPONSE_TIMEOUT,
     handover::{has_queue, is_drained, work_in},
     ping,
 };
@@ -35,8 +35,6 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 pub(crate) const PROTOCOL: &str = "outrigger-sibling-1";
 /// It exceeds the time that a pod takes for a ping or a drain.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
-/// How long a runtime has to say whether it has a queue. A start waits for that.
-const LOOKUP_WITHIN: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// How many runtimes get a question for which one yes is enough.
 const ASKED_MAX: usize = 32;
@@ -183,7 +181,7 @@ impl OtherRuntimes for Siblings<'_> {
     fn do_without<'a>(&'a self, queue: &'a Queue) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let question = Question::HasQueue { app: self.app.to_string(), queue: queue.clone() };
-            let responses: Option<Vec<bool>> = self.ask_all(&question, LOOKUP_WITHIN).await;
+            let responses: Option<Vec<bool>> = self.ask_all(&question, RESPONSE_TIMEOUT).await;
             responses.is_some_and(|responses| !responses.is_empty() && !responses.contains(&true))
         })
     }

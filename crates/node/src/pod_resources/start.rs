@@ -16,12 +16,12 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_changes::{
-    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage, Unchecked,
+    ALLOW_LEFTOVERS_IN_POD, App, Occasion, Outage,
     ledger::Ledger,
     ping,
     review::{self, Outside},
 };
-use outrigger_kernel::{AppName, Deadline, within};
+use outrigger_kernel::{AppName, Deadline};
 use outrigger_kubernetes::feed::{Set, Version};
 use outrigger_resilience::LoopBackoff;
 use outrigger_server::Components;
@@ -33,7 +33,6 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Pods that do not respond for this long are taken to have crashed.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why components do not respond, by name.
 type Failures = BTreeMap<String, String>;
@@ -218,10 +217,8 @@ pub(crate) async fn find_siblings<'a>(
     node: &'a Node,
     app: AppName<'_>,
 ) -> Result<Siblings<'a>, Rejection> {
-    let world = &*node.world;
-    let finding = Box::pin(Siblings::find(node, app));
-    let found = within(world, Deadline::after(world, REGISTRY_TIMEOUT), finding).await;
-    found.map_err(|_| Unchecked::Timeout)?.map_err(|error| {
+    let found = node.changing(app, None).while_store_responds(Siblings::find(node, app)).await?;
+    found.map_err(|error| {
         let reason = format!("cannot find the app's other pods: {error}");
         Rejection { key: None, reason, cause: Cause::Failure }
     })

@@ -11,7 +11,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use outrigger_events::Relay;
-use outrigger_kernel::{StorageName, Wall, within};
+use outrigger_kernel::{Deadline, StorageName, Wall, within};
 use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     Adopts, Components,
@@ -43,7 +43,7 @@ pub(super) async fn embedded(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
 
 /// Searching a store may mean reading all its keys, so only those are searched that have an outbox, or are known to have had one.
 pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFault> {
-    let Search { space, app, components, deadline, .. } = search;
+    let Search { space, app, components, timeout, .. } = search;
     let world = &**space.world();
     let registered = unserved_outboxes(search).await?;
     let mut stores = searchable(components);
@@ -64,6 +64,7 @@ pub(super) async fn external(search: Search<'_>) -> Result<Vec<Backlog>, StoreFa
         found.insert(address.clone(), work);
     }
 
+    let deadline = Deadline::after(world, timeout);
     let searches = Vec::from_iter(
         stores.values().map(|store| within(world, deadline, unpublished(&**store, search))),
     );

@@ -4,12 +4,22 @@ pub use crate::tables::History;
 
 use crate::tables::HISTORIES;
 use outrigger_kernel::{BoxFuture, Deadline, StorageName};
-use outrigger_keyspace::{Space, StoreFault, TransactError, Tx};
+use outrigger_keyspace::{Level, Space, StoreFault, TransactError, Tx};
 
 /// How many released queues of an app are remembered.
 const RELEASED_MAX: usize = 128;
 
 impl History {
+    /// The history of `app`.
+    ///
+    /// # Errors
+    /// If the store cannot be read.
+    pub async fn read(space: &Space, app: &StorageName) -> Result<Self, StoreFault> {
+        let key = HISTORIES.key(&(app.clone(),));
+        let value = space.snapshot(Level::Linearizable).await?.get(&key).await?;
+        Ok(value.map(|row| HISTORIES.decode(row.bytes)).transpose()?.unwrap_or_default())
+    }
+
     /// Changes the history of `app`, and returns it. Without a change, nothing is written.
     pub fn update<'a>(
         space: &'a Space,

@@ -4,9 +4,9 @@ use crate::{
     Components, FromStore, Host,
     queues::{Backlog, OpenQueue, Queue},
 };
-use outrigger_kernel::{AppName, BoxFuture, Deadline};
+use outrigger_kernel::{AppName, BoxFuture};
 use outrigger_keyspace::Space;
-use std::{future::ready, sync::Arc};
+use std::{future::ready, sync::Arc, time::Duration};
 
 /// Says which queues components have, and what waits in them. It has no rule about changes.
 pub trait Queues: Sync {
@@ -47,8 +47,8 @@ pub struct Search<'a> {
     pub components: &'a Components,
     /// The queues of those components, which need no search.
     pub open: &'a [Queue],
-    /// Until when external systems are searched.
-    pub deadline: Deadline,
+    /// For how long external systems are searched. The time that the runtime's own store takes does not count.
+    pub timeout: Duration,
 }
 
 impl Search<'_> {
