@@ -20,7 +20,7 @@ use crate::{
     reload::change::Change,
     resources::Loaded,
 };
-use futures_util::future::{FutureExt, join_all, join4};
+use futures_util::future::{join_all, join4};
 use outrigger_changes::{
     App, Plan, Rule, Verdict,
     ledger::Ledger,
@@ -31,7 +31,7 @@ use outrigger_kubernetes::feed::{Content, Item, Offer, key};
 use outrigger_server::Components;
 use outrigger_sim::SimWorld;
 use serde_json::{Value, json};
-use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How many changes are checked at once.
 const CONCURRENCY: usize = 12;
@@ -77,23 +77,11 @@ impl Scenario {
     }
 
     /// Runs `checks`, each of which returns the plans that it has compared.
-    ///
-    /// A start searches its store for only a second, and on a busy machine the other checks can take that time from it. So a
-    /// check that fails is repeated alone, and must pass then.
-    async fn run(self, checks: impl Iterator<Item = impl Future<Output = Vec<Plan>>> + Clone) {
-        let attempts = checks.clone().map(|check| AssertUnwindSafe(Box::pin(check)).catch_unwind());
-        let mut attempts = attempts.peekable();
-        let mut results = Vec::new();
-        while attempts.peek().is_some() {
-            results.extend(join_all(attempts.by_ref().take(CONCURRENCY)).await);
-        }
-
+    async fn run(self, checks: impl Iterator<Item = impl Future<Output = Vec<Plan>>>) {
+        let mut checks = checks.map(Box::pin).peekable();
         let mut outcomes = Vec::new();
-        for (result, check) in results.into_iter().zip(checks) {
-            outcomes.push(match result {
-                Ok(plans) => plans,
-                Err(_) => Box::pin(check).await,
-            });
+        while checks.peek().is_some() {
+            outcomes.extend(join_all(checks.by_ref().take(CONCURRENCY)).await);
         }
 
         let applies = |plans: &Vec<Plan>| plans.iter().all(|plan| obstacles(plan).is_empty());
