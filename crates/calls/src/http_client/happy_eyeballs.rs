@@ -19,6 +19,11 @@ pub(super) async fn connect_first<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<(SocketAddr, T)> {
+    // The usual case. A `FuturesUnordered` would queue the task once more after its first poll, which wakes another thread.
+    if let [only] = addresses[..] {
+        return Ok((only, connect(only).await?));
+    }
+
     let mut rest = alternating(addresses).into_iter().take(ADDRESSES_MAX).peekable();
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let mut attempts = FuturesUnordered::new();

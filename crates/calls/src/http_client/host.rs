@@ -51,6 +51,8 @@ pub(crate) struct Host {
     order: Mutex<AddressOrder>,
     /// How often the address family was chosen.
     choices: AtomicU64,
+    /// How long sent data may stay unacknowledged; with `None`, as long as the system allows.
+    unacknowledged_max: Option<Duration>,
 }
 
 /// A socket that has just connected.
@@ -67,18 +69,32 @@ impl Host {
         scope: impl Into<Reach>,
         dns: Option<DnsClient>,
     ) -> Arc<Self> {
-        let discovery = OnceLock::new();
-        let order = Mutex::default();
-        let choices = AtomicU64::new(0);
-        Arc::new(Self {
+        Arc::new(Self::with_limit(name, port, scope.into(), dns, Some(UNACKNOWLEDGED_MAX)))
+    }
+
+    /// A host for other programs' connections. Our limit on unacknowledged data would also end one whose receiver is merely busy,
+    /// such as a database that waits for a lock.
+    pub(super) fn for_relaying(name: &str, port: u16, dns: DnsClient) -> Self {
+        Self::with_limit(name, port, Reach::Anywhere, Some(dns), None)
+    }
+
+    fn with_limit(
+        name: &str,
+        port: u16,
+        scope: Reach,
+        dns: Option<DnsClient>,
+        unacknowledged_max: Option<Duration>,
+    ) -> Self {
+        Self {
             name: name.to_owned(),
             port,
-            scope: scope.into(),
+            scope,
             dns,
-            discovery,
-            order,
-            choices,
-        })
+            discovery: OnceLock::new(),
+            order: Mutex::default(),
+            choices: AtomicU64::new(0),
+            unacknowledged_max,
+        }
     }
 
     /// The host of an app or peer runtime: any address is allowed, and the system resolver is used.
@@ -115,7 +131,7 @@ impl Host {
         let tried = Mutex::new(Vec::new());
         let connect = |address| {
             tried.lock().push(address);
-            async move { prepare(TcpStream::connect(address).await?) }
+            open(address, self.unacknowledged_max)
         };
         match connect_first(&**world, candidates, connect).await {
             Ok((winner, socket)) => {
@@ -217,15 +233,18 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// sends no probes while data is in flight.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
 
-fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
+async fn open(address: SocketAddr, unacknowledged_max: Option<Duration>) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect(address).await?;
+
     // Connecting to a local port where nothing listens can connect a socket to itself, if the kernel picks that same
     // port as the source port.
-    let other = socket.peer_addr()?;
-    if socket.local_addr()? == other {
+    let local = socket.local_addr()?;
+    if local.port() == address.port() && local == socket.peer_addr()? {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     socket.set_nodelay(true)?;
-    if other.ip().is_loopback() {
+    // The unspecified address leads to the loopback address.
+    if address.ip().is_loopback() || address.ip().is_unspecified() {
         return Ok(socket);
     }
 
@@ -235,7 +254,9 @@ fn prepare(socket: TcpStream) -> io::Result<TcpStream> {
         .with_retries(KEEPALIVE_PROBES);
     let plain = SockRef::from(&socket);
     plain.set_tcp_keepalive(&keepalive)?;
-    outrigger_platform::limit_unacknowledged_time(&plain, UNACKNOWLEDGED_MAX)?;
+    if let Some(limit) = unacknowledged_max {
+        outrigger_platform::limit_unacknowledged_time(&plain, limit)?;
+    }
     Ok(socket)
 }
 

@@ -1,19 +1,18 @@
 //! Connections for bytes that are only passed on. They find their address as those of our own client do.
 
-use super::host::{Host, Reach};
+use super::host::Host;
 use crate::discovery::DnsClient;
 use outrigger_kernel::{BoxFuture, Deadline, World, within};
-use socket2::SockRef;
 use std::{io, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
 
 /// A host name or an IP address, and a port. The addresses of a name take turns, and those that have failed come last.
 #[derive(Debug)]
-pub struct TcpHost(Arc<Host>);
+pub struct TcpHost(Host);
 
 impl TcpHost {
     pub(crate) fn new(name: &str, port: u16, dns: DnsClient) -> Self {
-        Self(Host::new(name, port, Reach::Anywhere, Some(dns)))
+        Self(Host::for_relaying(name, port, dns))
     }
 
     /// Opens a connection with keep-alive, and without Nagle's algorithm.
@@ -28,12 +27,7 @@ impl TcpHost {
         Box::pin(async move {
             let deadline = Deadline::after(&**world, timeout);
             let opened = within(&**world, deadline, self.0.connect(None, timeout, world)).await;
-            let socket = opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??.socket;
-
-            // Our client's limit also ends a connection whose receiver is merely busy, such as a database that waits for a lock.
-            // Zero stands for the system's default.
-            outrigger_platform::limit_unacknowledged_time(&SockRef::from(&socket), Duration::ZERO)?;
-            Ok(socket)
+            Ok(opened.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??.socket)
         })
     }
 }
