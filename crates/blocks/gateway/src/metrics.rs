@@ -4,12 +4,14 @@ use http::{HeaderValue, StatusCode, request::Parts};
 use outrigger_kernel::{Mono, whole_micros};
 use outrigger_server::{
     Host,
-    metrics::{AtomicCounter, AtomicHistogram, Handles, LabelNames, LabelValue, of_component},
+    metrics::{
+        AtomicCounter, AtomicGauge, AtomicHistogram, Handles, LabelNames, LabelValue, of_component,
+    },
     trace::{AttributeValue, FinishedSpan, SpanKind, SpanStatus, Started, Trace},
 };
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 const ROUTE: LabelNames<1> = of_component(["route"]);
@@ -135,7 +137,7 @@ fn logs_each(host: &Host) -> bool {
 }
 
 /// How a connection at a TCP or TLS listener has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Outcome {
     Closed,
     Reset,
@@ -166,43 +168,70 @@ impl Outcome {
     }
 }
 
+/// The metrics of a TCP or TLS route. Each is looked up in its family once, when it is first needed.
+#[derive(Debug)]
+pub(crate) struct RouteMetrics {
+    name: Arc<str>,
+    ended: Handles<Outcome, AtomicCounter>,
+    open: OnceLock<AtomicGauge>,
+    bytes: OnceLock<[AtomicCounter; 2]>,
+}
+
+impl RouteMetrics {
+    pub(crate) fn new(name: Arc<str>) -> Self {
+        Self { name, ended: Handles::default(), open: OnceLock::new(), bytes: OnceLock::new() }
+    }
+
+    /// The counters for what clients send, and for what backends send.
+    pub(crate) fn bytes(&self, host: &Host) -> [AtomicCounter; 2] {
+        let find = |from: &'static str| {
+            let families: &Families = host.metrics.families();
+            families.relayed_bytes.of(host.metrics.labels(), [(&self.name).into(), from.into()])
+        };
+        self.bytes.get_or_init(|| ["client", "backend"].map(find)).clone()
+    }
+
+    /// The gauge of its open connections.
+    pub(crate) fn open(&self, host: &Host) -> &AtomicGauge {
+        self.open.get_or_init(|| {
+            let families: &Families = host.metrics.families();
+            families.open_connections.of(host.metrics.labels(), [(&self.name).into()])
+        })
+    }
+}
+
 /// A connection at a TCP or TLS listener, as far as it has got.
 pub(crate) struct Relayed {
     pub(crate) began: Mono,
     pub(crate) client: SocketAddr,
-    pub(crate) route: Option<Arc<str>>,
-    pub(crate) backend: Option<String>,
+    pub(crate) route: Option<Arc<RouteMetrics>>,
+    pub(crate) backend: Option<Arc<str>>,
 }
 
 pub(crate) fn relayed(host: &Host, connection: &Relayed, outcome: Outcome) {
     let result = outcome.label();
-    let label = connection.route.as_ref().map_or("".into(), LabelValue::from);
-    let families: &Families = host.metrics.families();
-    families.connections.of(host.metrics.labels(), [label, result.into()]).add(1);
+    let name = connection.route.as_ref().map(|route| &route.name);
+    let find = || {
+        let families: &Families = host.metrics.families();
+        let label = name.map_or("".into(), LabelValue::from);
+        families.connections.of(host.metrics.labels(), [label, result.into()])
+    };
+    match &connection.route {
+        Some(route) => route.ended.with(outcome, find, |counter| counter.add(1)),
+        None => find().add(1),
+    }
 
     if logs_each(host) {
         tracing::info!(
             target: "outrigger::api",
             client = %connection.client,
-            route = connection.route.as_deref(),
+            route = name.map(|name| &**name),
             backend = connection.backend.as_deref(),
             result,
             duration_us = whole_micros(host.world.mono().since(connection.began)),
             "gateway connection ended"
         );
     }
-}
-
-/// The counters for what clients send, and for what backends send.
-pub(crate) fn relayed_bytes(host: &Host, route: &Arc<str>) -> [AtomicCounter; 2] {
-    let families: &Families = host.metrics.families();
-    ["client", "backend"]
-        .map(|from| families.relayed_bytes.of(host.metrics.labels(), [route.into(), from.into()]))
-}
-
-pub(crate) fn open_connections(host: &Host, route: &Arc<str>, count: u32) {
-    let families: &Families = host.metrics.families();
-    families.open_connections.of(host.metrics.labels(), [route.into()]).set(count.into());
 }
 
 pub(crate) fn backends_down(host: &Host, route: &Arc<str>, count: usize) {

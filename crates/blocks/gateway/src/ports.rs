@@ -4,7 +4,7 @@ use crate::{
     client::Network,
     serve::{self, Ingress},
     table::Table,
-    tcp::Relay,
+    tcp::{self, Relay},
     tls::Tls,
 };
 use http::Request;
@@ -17,6 +17,7 @@ use outrigger_server::{
 };
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use socket2::SockRef;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
@@ -71,6 +72,8 @@ fn bind(address: SocketAddr) -> std::io::Result<Arc<Port>> {
     outrigger_platform::ensure_port_is_unshared(address)?;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
+    // On every port, since a reload may change its protocol. Connections for HTTP set a limit of their own.
+    tcp::limit_unsent_bytes(&SockRef::from(&socket));
     socket.bind(address)?;
     Ok(Arc::new(Port {
         number: socket.local_addr()?.port(),

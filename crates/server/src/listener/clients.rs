@@ -60,30 +60,42 @@ pub struct RawConnection {
     pub socket: TcpStream,
     /// The address of the client.
     pub source: SocketAddr,
-    /// The address that the client has connected to.
-    pub destination: SocketAddr,
+    /// The address that the client has connected to, if a proxy has named it.
+    proxied_destination: Option<SocketAddr>,
     /// It counts towards the limit of its port for as long as it has this.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl RawConnection {
-    async fn accept(
-        mut socket: TcpStream,
-        requests: &dyn ClientRequests,
-        permit: Option<OwnedSemaphorePermit>,
-    ) -> io::Result<Self> {
-        let mut source = socket.peer_addr()?;
-        let mut destination = socket.local_addr()?;
-        if requests.expects_proxy_header(source.ip().to_canonical())
-            && let Some(proxied) = proxy_protocol::read_addresses(&mut socket).await?
-        {
-            source = proxied.source;
-            destination = proxied.destination;
-        }
-        source.set_ip(source.ip().to_canonical());
-        destination.set_ip(destination.ip().to_canonical());
-        Ok(Self { socket, source, destination, _permit: permit })
+    /// Fails if the client has reset the connection already.
+    fn new(socket: TcpStream, permit: Option<OwnedSemaphorePermit>) -> io::Result<Self> {
+        let source = canonical(socket.peer_addr()?);
+        Ok(Self { socket, source, proxied_destination: None, _permit: permit })
     }
+
+    async fn read_proxy_header(mut self) -> io::Result<Self> {
+        if let Some(proxied) = proxy_protocol::read_addresses(&mut self.socket).await? {
+            self.source = canonical(proxied.source);
+            self.proxied_destination = Some(proxied.destination);
+        }
+        Ok(self)
+    }
+
+    /// The address that the client has connected to.
+    ///
+    /// # Errors
+    /// On some systems, if the connection has ended.
+    pub fn destination(&self) -> io::Result<SocketAddr> {
+        match self.proxied_destination {
+            Some(address) => Ok(canonical(address)),
+            None => self.socket.local_addr().map(canonical),
+        }
+    }
+}
+
+fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 /// Answers the requests at one port.
@@ -167,6 +179,37 @@ async fn handshake(
     Ok((Either::Right(Box::new(stream)), client))
 }
 
+/// Gives a connection to [`ClientRequests::take_over`]. If a header of the PROXY protocol comes first, the result does that.
+fn hand_over(
+    server: &Server,
+    requests: &Arc<dyn ClientRequests>,
+    socket: TcpStream,
+    permit: Option<OwnedSemaphorePermit>,
+) -> Option<BoxFuture<'static, ()>> {
+    let connection = RawConnection::new(socket, permit).inspect_err(log_failed_handshake).ok()?;
+    if !requests.expects_proxy_header(connection.source.ip()) {
+        requests.take_over(connection);
+        return None;
+    }
+
+    let world = Arc::clone(&server.world);
+    let shutdown = Arc::clone(&server.shutdown);
+    let requests = Arc::clone(requests);
+    Some(Box::pin(async move {
+        let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
+        let reading = within(&*world, until, connection.read_proxy_header());
+        match shutdown.drain.run_until_cancelled(reading).await {
+            Some(Ok(Ok(connection))) => requests.take_over(connection),
+            Some(Ok(Err(error))) => log_failed_handshake(&error),
+            _ => {}
+        }
+    }))
+}
+
+fn log_failed_handshake(error: &io::Error) {
+    tracing::debug!(%error, "a client's handshake has failed");
+}
+
 /// Serves `requests` within the limits of `host` until `stop`, then drains.
 pub fn serve_clients(
     host: &Host,
@@ -186,7 +229,7 @@ pub fn serve_clients(
 
     let web = server.web_server(builder);
     Box::pin(async move {
-        let serve = |socket: Socket, permit| {
+        let serve_http = |socket: Socket, permit| {
             let world = Arc::clone(&world);
             let shutdown = Arc::clone(&server.shutdown);
             let requests = Arc::clone(&requests);
@@ -195,29 +238,11 @@ pub fn serve_clients(
             let cut = shutdown.cut.clone();
             async move {
                 let until = Deadline::after(&*world, HANDSHAKE_WITHIN);
-                let socket = match socket {
-                    Either::Left(tcp) if requests.is_raw() => {
-                        let accepting = RawConnection::accept(tcp, &*requests, permit);
-                        let accepting = Box::pin(within(&*world, until, accepting));
-                        match shutdown.drain.run_until_cancelled(accepting).await {
-                            Some(Ok(Ok(connection))) => requests.take_over(connection),
-                            Some(Ok(Err(error))) => {
-                                tracing::debug!(%error, "a client's handshake has failed");
-                            }
-                            _ => {}
-                        }
-                        return;
-                    }
-                    socket => socket,
-                };
-
                 let accepting =
                     Box::pin(within(&*world, until, handshake(socket, &*requests, permit)));
                 let (stream, client) = match shutdown.drain.run_until_cancelled(accepting).await {
                     Some(Ok(Ok(accepted))) => accepted,
-                    Some(Ok(Err(error))) => {
-                        return tracing::debug!(%error, "a client's handshake has failed");
-                    }
+                    Some(Ok(Err(error))) => return log_failed_handshake(&error),
                     _ => return,
                 };
 
@@ -239,8 +264,13 @@ pub fn serve_clients(
                 Box::pin(web.serve(stream, count, Box::new(answer))).await;
             }
         };
-        server
-            .accept(listener, stop, Arc::clone(&server.permits), "client connection", serve)
-            .await;
+        let serve = |socket: Socket, permit| match socket {
+            Either::Left(tcp) if requests.is_raw() => {
+                hand_over(&server, &requests, tcp, permit).map(Either::Left)
+            }
+            socket => Some(Either::Right(serve_http(socket, permit))),
+        };
+        let permits = Arc::clone(&server.permits);
+        server.accept_or_hand_over(listener, stop, permits, "client connection", serve).await;
     })
 }

@@ -103,19 +103,27 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Setting an option fails if the client has reset the connection already. The first read then ends it.
-                // No Nagle's algorithm: small responses are sent at once.
-                drop(stream.set_nodelay(true));
-                // Keep-alive detects a client whose machine or network has vanished.
-                let keepalive = TcpKeepalive::new()
-                    .with_time(KEEP_ALIVE_AFTER)
-                    .with_interval(KEEP_ALIVE_AFTER / 4);
-                drop(SockRef::from(&stream).set_tcp_keepalive(&keepalive));
+                // A connection has the options of its listener, unless it was waiting before those were set.
+                if !stream.nodelay().unwrap_or(false) {
+                    set_options(&SockRef::from(&stream));
+                    set_options(&SockRef::from(listener));
+                }
                 Ok(Either::Left(stream))
             }
             Self::Unix(listener) => Ok(Either::Right(listener.accept().await?.0)),
         }
     }
+}
+
+/// Sets the options of every client's connection. That fails if the client has reset it already; the first read then ends it.
+fn set_options(socket: &SockRef<'_>) {
+    // Keep-alive detects a client whose machine or network has vanished.
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEP_ALIVE_AFTER).with_interval(KEEP_ALIVE_AFTER / 4);
+    drop(socket.set_tcp_keepalive(&keepalive));
+
+    // No Nagle's algorithm: small responses are sent at once. This comes last, since it shows that a socket has all options.
+    drop(socket.set_tcp_nodelay(true));
 }
 
 /// The address of the other end; `None` on a Unix socket.
@@ -263,6 +271,19 @@ impl Server {
         name: &'static str,
         serve: impl Fn(Socket, Option<OwnedSemaphorePermit>) -> F,
     ) {
+        let serve = move |socket, permit| Some(serve(socket, permit));
+        self.accept_or_hand_over(listener, stop, permits, name, serve).await;
+    }
+
+    /// As [`Self::accept`], but `serve` returns `None` for a connection that needs no task of this server.
+    async fn accept_or_hand_over<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        listener: Listener,
+        stop: CancellationToken,
+        permits: Arc<Semaphore>,
+        name: &'static str,
+        serve: impl Fn(Socket, Option<OwnedSemaphorePermit>) -> Option<F>,
+    ) {
         let next = async || {
             // The semaphore is never closed.
             let permit = Arc::clone(&permits).acquire_owned().await.ok();
@@ -278,8 +299,9 @@ impl Server {
             };
             match next {
                 Ok((socket, permit)) => {
-                    let task = self.open.track_future(serve(socket, permit));
-                    drop(self.world.spawn(name, Box::pin(task)));
+                    if let Some(serving) = serve(socket, permit) {
+                        drop(self.world.spawn(name, Box::pin(self.open.track_future(serving))));
+                    }
                 }
                 Err(error) => {
                     if self.world.mono() >= next_warning {
@@ -304,5 +326,32 @@ impl Server {
             tracing::warn!("connections did not end within {:?} and are cut", self.drain);
         }
         self.shutdown.cut.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KEEP_ALIVE_AFTER, Listener};
+    use socket2::SockRef;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio_util::either::Either;
+
+    #[tokio::test]
+    async fn connections_have_their_options_however_early_they_come() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let listener = Listener::Tcp(listener);
+
+        // The first two wait before any is accepted, and the third inherits its options.
+        let mut clients = vec![TcpStream::connect(address).await.unwrap()];
+        for _ in 0..3 {
+            clients.push(TcpStream::connect(address).await.unwrap());
+            let Either::Left(stream) = listener.accept().await.unwrap() else { unreachable!() };
+            let socket = SockRef::from(&stream);
+            assert!(socket.tcp_nodelay().unwrap());
+            assert!(socket.keepalive().unwrap());
+            assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEP_ALIVE_AFTER);
+            assert_eq!(socket.tcp_keepalive_interval().unwrap(), KEEP_ALIVE_AFTER / 4);
+        }
     }
 }

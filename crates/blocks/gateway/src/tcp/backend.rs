@@ -12,7 +12,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream};
 #[derive(Debug)]
 pub(super) struct Backend {
     /// Its host and port, as they are written.
-    pub(super) address: String,
+    pub(super) address: Arc<str>,
     host: TcpHost,
     /// `None` unless the last attempt to connect has failed.
     failures: Mutex<Option<Failures>>,
@@ -26,7 +26,7 @@ struct Failures {
 
 impl Backend {
     pub(super) fn new(address: String, host: TcpHost) -> Self {
-        Self { address, host, failures: Mutex::new(None) }
+        Self { address: address.into(), host, failures: Mutex::new(None) }
     }
 
     /// Why it is down, if it is.
@@ -47,7 +47,7 @@ impl Backend {
         world: &Arc<dyn World>,
     ) -> Option<TcpStream> {
         let connected = self.host.connect(settings.connect_timeout, world).await;
-        let backend = self.address.as_str();
+        let backend = &*self.address;
         let mut failures = self.failures.lock();
         match connected {
             Ok(socket) => {

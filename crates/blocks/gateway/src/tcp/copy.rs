@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio_util::sync::CancellationToken;
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// Nothing is read from a side that has closed its half, so nothing else would tell that it has gone altogether.
@@ -41,8 +40,10 @@ pub(super) struct Activity<'a> {
     last: AtomicU64,
     /// Whether a write has met a reset or a timeout. The system reports that only once, so the next read finds what looks like a regular end.
     is_broken: AtomicBool,
-    /// Cancelled when the first direction has ended.
-    half_closed: CancellationToken,
+    /// Whether the first direction has ended, in whatever way.
+    is_half_closed: AtomicBool,
+    /// Whether a direction has read its stream to the end.
+    has_read_an_end: AtomicBool,
 }
 
 impl<'a> Activity<'a> {
@@ -51,7 +52,8 @@ impl<'a> Activity<'a> {
             world,
             last: AtomicU64::new(world.mono().0),
             is_broken: AtomicBool::new(false),
-            half_closed: CancellationToken::new(),
+            is_half_closed: AtomicBool::new(false),
+            has_read_an_end: AtomicBool::new(false),
         }
     }
 
@@ -62,7 +64,11 @@ impl<'a> Activity<'a> {
     /// Returns once no byte has passed for `limit`. Without one, only a half-closed connection can be idle.
     pub(super) async fn idle_for(&self, limit: Option<Duration>) {
         if limit.is_none() {
-            self.half_closed.cancelled().await;
+            // Looking now and then is cheaper than a wake-up at the end of every connection. It is never late, since closing a half
+            // restarts the idle time.
+            while !self.is_half_closed.load(Relaxed) {
+                self.world.sleep(HALF_CLOSED_IDLE_DEFAULT).await;
+            }
         }
         let limit = limit.unwrap_or(HALF_CLOSED_IDLE_DEFAULT);
         loop {
@@ -118,6 +124,10 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Direction<R, W> {
         if activity.is_broken.load(Relaxed) {
             return Err(Broken::Sender);
         }
+        // After the second end, both sockets are closed at once. Neither has unread bytes, so that sends a regular end too.
+        if activity.has_read_an_end.swap(true, Relaxed) {
+            return Ok(());
+        }
         self.to.shutdown().await.map_err(Broken::Receiver)
     }
 
@@ -166,7 +176,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Direction<R, W> {
     }
 }
 
-/// Copies until both directions have ended, or a sender has failed.
+/// Copies until both directions have ended, or a sender has failed. The caller then closes both sides.
 pub(super) async fn both_ways<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     one: &mut Direction<R, W>,
     other: &mut Direction<R, W>,
@@ -185,7 +195,7 @@ pub(super) async fn both_ways<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
     // The end of a stream counts as activity: it may be what the other side has waited for.
     activity.note();
-    activity.half_closed.cancel();
+    activity.is_half_closed.store(true, Relaxed);
     if has_one_ended { other.await } else { one.await }
 }
 

@@ -13,6 +13,7 @@
 //! | `table.rs` | which route a connection gets |
 //! | `route.rs`, `backend.rs` | which backend it gets, and the health of those |
 //! | `hello.rs`, `preamble.rs`, `copy.rs` | what is read first, what is written first, and the rest |
+//! | `wake_filter.rs` | keeps the supervision of a connection out of the path of its bytes |
 
 mod backend;
 mod copy;
@@ -21,6 +22,7 @@ mod preamble;
 mod relay;
 mod route;
 mod table;
+mod wake_filter;
 
-pub(crate) use relay::Relay;
+pub(crate) use relay::{Relay, limit_unsent_bytes};
 pub(crate) use table::TcpTable;

@@ -7,17 +7,19 @@ use super::{
     preamble,
     route::Route,
     table::TcpTable,
+    wake_filter::only_when_woken,
 };
 use crate::metrics::{self, Outcome, Relayed};
-use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures_util::future::join_all;
 use outrigger_kernel::{Deadline, World, within};
-use outrigger_server::{Host, RawConnection, problems::ListedProblem};
+use outrigger_server::{Host, RawConnection, metrics::AtomicGauge, problems::ListedProblem};
 use parking_lot::Mutex;
 use socket2::SockRef;
 use std::{
     collections::BTreeMap,
     future::pending,
     net::{IpAddr, SocketAddr},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -41,8 +43,8 @@ pub(crate) struct Relay {
 /// Counts a connection as open.
 struct Slot<'a> {
     relay: &'a Relay,
-    host: &'a Host,
     route: Arc<str>,
+    gauge: AtomicGauge,
 }
 
 /// A client's connection that has reached a backend.
@@ -124,11 +126,10 @@ impl Relay {
     }
 
     async fn serve(&self, host: &Host, address: SocketAddr, mut client: RawConnection) {
-        prepare(&client.socket);
+        reset_on_close(&client.socket);
         let began = host.world.mono();
         let mut record = Relayed { client: client.source, route: None, backend: None, began };
-        // Boxed, so that an open connection does not keep the memory for a TLS parser.
-        let opening = Box::pin(self.open(host, address, &mut client, &mut record));
+        let opening = self.open(host, address, &mut client, &mut record);
         let opened = self.stop.run_until_cancelled(opening).await;
         let outcome = match opened.unwrap_or(Err(Outcome::Drained)) {
             Ok(opened) => self.pass(host, &mut client.socket, opened).await,
@@ -149,26 +150,31 @@ impl Relay {
     ) -> Result<Opened<'a>, Outcome> {
         let is_tls = self.table.borrow().ports.get(&address).is_some_and(|port| port.is_tls);
         let hello = if is_tls {
-            read_hello(&*host.world, &mut client.socket).await?
+            // Boxed, so that an open connection does not keep the memory for a TLS parser.
+            Box::pin(read_hello(&*host.world, &mut client.socket)).await?
         } else {
             Hello::default()
         };
 
         let route = self.table.borrow().route(&address, &hello.name).cloned();
         let route = route.ok_or(Outcome::NoRoute)?;
-        record.route = Some(Arc::clone(&route.name));
+        record.route = Some(Arc::clone(&route.metrics));
         if !route.admits(client.source.ip()) {
             return Err(Outcome::Forbidden);
         }
         let slot = self.take_slot(host, &route).ok_or(Outcome::Full)?;
 
-        let (backend, socket) = route.connect(&host.world).await?;
-        record.backend = Some(backend.address.clone());
         let mut unsent = match route.settings.proxy_protocol {
-            Some(version) => preamble::of_client(version, client.source, client.destination),
+            Some(version) => {
+                let destination = client.destination().map_err(|_| Outcome::Reset)?;
+                preamble::of_client(version, client.source, destination)
+            }
             None => Vec::new(),
         };
         unsent.extend(hello.bytes);
+
+        let (backend, socket) = route.connect(&host.world).await?;
+        record.backend = Some(Arc::clone(&backend.address));
 
         let link = Link {
             address,
@@ -181,32 +187,34 @@ impl Relay {
         Ok(Opened { link, socket, unsent })
     }
 
-    fn take_slot<'a>(&'a self, host: &'a Host, route: &Route) -> Option<Slot<'a>> {
+    fn take_slot(&self, host: &Host, route: &Route) -> Option<Slot<'_>> {
         let mut open = self.open.lock();
         let count = open.entry(Arc::clone(&route.name)).or_default();
         if route.is_full(*count) {
             return None;
         }
         *count += 1;
-        metrics::open_connections(host, &route.name, *count);
-        Some(Slot { relay: self, host, route: Arc::clone(&route.name) })
+        let gauge = route.metrics.open(host).clone();
+        gauge.set((*count).into());
+        Some(Slot { relay: self, route: Arc::clone(&route.name), gauge })
     }
 
     async fn pass(&self, host: &Host, client: &mut TcpStream, opened: Opened<'_>) -> Outcome {
         let Opened { link, mut socket, unsent } = opened;
-        prepare(&socket);
+        reset_on_close(&socket);
+        limit_unsent_bytes(&SockRef::from(&socket));
         let activity = Activity::new(&*host.world);
-        let [sent, received] = metrics::relayed_bytes(host, &link.route.name);
+        let [sent, received] = link.route.metrics.bytes(host);
         let (from_client, to_client) = client.split();
         let (from_backend, to_backend) = socket.split();
         let mut up = Direction { from: from_client, to: to_backend, unsent, bytes: sent };
         let mut down =
             Direction { from: from_backend, to: to_client, unsent: Vec::new(), bytes: received };
 
-        // This gives it a waker of its own, so that its timers and locks are not touched for each message.
-        let mut supervising = FuturesUnordered::from_iter([self.supervise(host, &link, &activity)]);
+        // Its timers and locks are not touched for each message.
+        let supervising = pin!(self.supervise(host, &link, &activity));
         let outcome = tokio::select! {
-            Some(outcome) = supervising.next() => outcome,
+            outcome = only_when_woken(supervising) => outcome,
             end = copy::both_ways(&mut up, &mut down, &activity) => match end {
                 End::Closed => Outcome::Closed,
                 End::Reset => Outcome::Reset,
@@ -261,7 +269,7 @@ impl Drop for Slot<'_> {
         let mut open = self.relay.open.lock();
         let Some(count) = open.get_mut(&self.route) else { return };
         *count -= 1;
-        metrics::open_connections(self.host, &self.route, *count);
+        self.gauge.set((*count).into());
         if *count == 0 {
             open.remove(&self.route);
         }
@@ -285,13 +293,15 @@ async fn until(world: &dyn World, deadline: Option<Deadline>) {
     }
 }
 
-/// Sets the options of either side's socket. That fails only for a connection that has ended anyway.
-fn prepare(socket: &TcpStream) {
-    let socket = SockRef::from(socket);
-    // Closing it now sends a reset, even if this process is killed. After a regular close, the receiver could take a part of a
-    // stream for all of it.
-    drop(socket.set_linger(Some(Duration::ZERO)));
-    drop(outrigger_platform::limit_unsent_bytes(&socket, KERNEL_UNSENT_BYTES));
+/// Makes closing `socket` send a reset, even if this process is killed. After a regular close, the receiver could take a part of a
+/// stream for all of it. This fails only for a connection that has ended anyway.
+fn reset_on_close(socket: &TcpStream) {
+    drop(SockRef::from(socket).set_linger(Some(Duration::ZERO)));
+}
+
+/// For a backend's socket, and for a listener, from which the sockets of its clients inherit the limit.
+pub(crate) fn limit_unsent_bytes(socket: &SockRef<'_>) {
+    drop(outrigger_platform::limit_unsent_bytes(socket, KERNEL_UNSENT_BYTES));
 }
 
 /// Lets `socket` close regularly if both streams are complete.

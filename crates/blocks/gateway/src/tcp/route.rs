@@ -3,7 +3,7 @@
 use super::backend::Backend;
 use crate::{
     annotation::{BadAnnotation, Resolved},
-    metrics::{self, Outcome},
+    metrics::{self, Outcome, RouteMetrics},
     policy::Policy,
     rule::{Named, RuleError},
 };
@@ -35,6 +35,7 @@ pub(crate) struct Route {
     /// Of two routes for one listener and host name, the one with the lesser rank wins. Empty for a route from a file.
     pub(super) rank: String,
     pub(super) settings: Connections,
+    pub(super) metrics: Arc<RouteMetrics>,
     policy: Option<Arc<Policy>>,
     /// Also those with the weight 0, which keep their connections.
     backends: Vec<Arc<Backend>>,
@@ -109,8 +110,10 @@ impl Route {
         });
         balancer.update(endpoints, context.world.mono());
 
+        let name: Arc<str> = name_of(document).into();
         Ok(Self {
-            name: name_of(document).into(),
+            metrics: Arc::new(RouteMetrics::new(Arc::clone(&name))),
+            name,
             spec: spec.clone(),
             origin: document.origin.clone(),
             rank: resolved.rank,
@@ -126,7 +129,7 @@ impl Route {
     }
 
     pub(super) fn backend(&self, address: &str) -> Option<&Arc<Backend>> {
-        self.backends.iter().find(|backend| backend.address == address)
+        self.backends.iter().find(|backend| *backend.address == *address)
     }
 
     pub(super) fn admits(&self, client: IpAddr) -> bool {
