@@ -4,6 +4,7 @@ use super::{
     delivery::Context,
     interruptions::Interruptions,
     listeners::{Listeners, REOPENED_WITHIN},
+    standby::Standby,
     stream_ends::Membership,
     subscription::{
         Failure, Key, Refusals, Subscription, change_grace, in_flight, is_alike, is_same,
@@ -21,6 +22,7 @@ use outrigger_resources::TopicPattern;
 use outrigger_server::Components;
 use parking_lot::Mutex;
 use std::{
+    ops::ControlFlow,
     collections::BTreeMap,
     fmt,
     sync::{
@@ -317,6 +319,21 @@ impl TopicGuard {
 impl Drop for TopicGuard {
     fn drop(&mut self) {
         self.streams.open.lock().topics.remove(&self.number);
+    }
+}
+
+/// Keeps the streams open and idle until `standby` ends or their source is `replaced`. Breaks if they end first.
+pub(super) async fn stand_by(
+    guard: &TopicGuard,
+    topic: &StreamTopic,
+    mut standby: Standby,
+    replaced: impl Future<Output = ()>,
+) -> ControlFlow<()> {
+    topic.opened.send_replace(Some(Ok(())));
+    tokio::select! {
+        () = standby.ended() => ControlFlow::Continue(()),
+        () = replaced => ControlFlow::Continue(()),
+        _ = until_ended(guard, topic, None) => ControlFlow::Break(()),
     }
 }
 

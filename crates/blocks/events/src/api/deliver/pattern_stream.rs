@@ -1,7 +1,7 @@
 //! Supplies the streams of a topic pattern: one subscription for each matching topic, all with the same listeners.
 
 use super::{
-    open_streams::{StreamRefused, StreamTopic, TopicGuard, until_ended},
+    open_streams::{StreamRefused, StreamTopic, TopicGuard, stand_by, until_ended},
     standby::Standby,
     subscription::{Failure, change_grace, report_left},
     target::DeliveryTarget,
@@ -13,6 +13,7 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_resources::TopicPattern;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
     sync::Arc,
     time::Duration,
 };
@@ -32,11 +33,11 @@ pub(super) async fn serve(
         let component = Arc::clone(&components.borrow_and_update());
         let mut standby = Standby::at(&component.broker, &target.standby);
         if standby.holds() {
-            topic.opened.send_replace(Some(Ok(())));
-            tokio::select! {
-                () = standby.ended() => continue,
-                Ok(()) = components.changed() => continue,
-                _ = until_ended(&guard, &topic, None) => break,
+            // It cannot fail, since the sender is in `topic`.
+            let replaced = async { components.changed().await.unwrap_or_default() };
+            match stand_by(&guard, &topic, standby, replaced).await {
+                ControlFlow::Continue(()) => continue,
+                ControlFlow::Break(()) => break,
             }
         }
 

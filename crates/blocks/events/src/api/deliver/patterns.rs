@@ -5,7 +5,8 @@
 use super::{
     consumer_ids::Decided,
     delivery::Context,
-    subscription::{Key, Kind, Refusals, Subscription, is_same, note_refusal},
+    event::InvalidSubscription,
+    subscription::{Key, Kind, Refusals, Subscription, UnusablePattern, is_same, note_refusal},
     target::DeliveryTarget,
     topic_search::{Found, TopicSearch},
 };
@@ -37,6 +38,15 @@ struct Search {
     subscription: Arc<Subscription>,
     component: Arc<PubsubComponent>,
     running: TopicSearch,
+}
+
+/// Why the topics of a pattern are not searched for.
+#[derive(Debug, thiserror::Error)]
+enum SearchError {
+    #[error(transparent)]
+    Pattern(#[from] UnusablePattern),
+    #[error(transparent)]
+    Subscription(#[from] InvalidSubscription),
 }
 
 impl Patterns {
@@ -98,8 +108,8 @@ impl Patterns {
             let earlier = earlier_searches.remove(&key);
             let mut search = match continue_search(earlier, resolved, component, target) {
                 Ok(search) => search,
-                Err(reason) => {
-                    reasons.insert(key, reason);
+                Err(error) => {
+                    reasons.insert(key, error.to_string());
                     continue;
                 }
             };
@@ -147,13 +157,13 @@ impl Patterns {
     }
 }
 
-/// Returns the `earlier` search if nothing has changed, or else a new one. The error says why `subscription` is invalid.
+/// Returns the `earlier` search if nothing has changed, or else a new one.
 fn continue_search(
     earlier: Option<Search>,
     subscription: Arc<Subscription>,
     component: &Arc<PubsubComponent>,
     target: &DeliveryTarget,
-) -> Result<Search, String> {
+) -> Result<Search, SearchError> {
     let known = match earlier {
         Some(search)
             if search.subscription == subscription && is_same(&search.component, component) =>
@@ -170,10 +180,9 @@ fn continue_search(
     };
 
     // A mistake is reported now, and not only when the first topic appears.
-    let pattern = subscription.checked_pattern(component).map_err(|error| error.to_string())?;
+    let pattern = subscription.checked_pattern(component)?;
     let is_http = target.app.as_ref().is_some_and(|app| !app.target().protocol.is_grpc());
-    Context::new(target.clone(), component, &subscription, is_http)
-        .map_err(|error| error.to_string())?;
+    Context::new(target.clone(), component, &subscription, is_http)?;
 
     let DeliveryTarget { world, app_id, .. } = target;
     let running = TopicSearch::start(world, component, app_id, &subscription, pattern, known);

@@ -19,7 +19,7 @@
 use super::{
     consumer_ids::{NoEffect, decide_for_stream},
     open_streams::{
-        ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, until_ended,
+        ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, stand_by, until_ended,
     },
     pattern_stream,
     standby::Standby,
@@ -131,11 +131,10 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         let component = Arc::clone(&components.borrow_and_update());
         let mut standby = Standby::at(&component.broker, &target.standby);
         if standby.holds() {
-            topic.opened.send_replace(Some(Ok(())));
-            tokio::select! {
-                () = standby.ended() => continue,
-                () = until_replaced(&mut routes, &key, &mut components) => continue,
-                _ = until_ended(&guard, &topic, None) => break,
+            let replaced = until_replaced(&mut routes, &key, &mut components);
+            match stand_by(&guard, &topic, standby, replaced).await {
+                ControlFlow::Continue(()) => continue,
+                ControlFlow::Break(()) => break,
             }
         }
 
