@@ -363,45 +363,55 @@ impl<'a> Iterator for Directed<'a> {
 }
 
 /// Watches a scan for empty ranges.
-struct EmptyRanges {
+struct EmptyRanges<'a> {
+    range: &'a KeyRange,
     direction: Direction,
-    /// The gap before the next entry, as far as it is known.
-    gap: KeyRange,
+    /// The last key that the scan has reached. One buffer serves all keys, since few gaps are ever needed.
+    previous: Option<Vec<u8>>,
     cells: usize,
     widest: Option<EmptyRange>,
 }
 
-impl EmptyRanges {
-    fn new(range: &KeyRange, direction: Direction) -> Self {
-        Self { direction, gap: range.clone(), cells: EMPTY_RANGE_CELLS_MIN - 1, widest: None }
+impl<'a> EmptyRanges<'a> {
+    fn new(range: &'a KeyRange, direction: Direction) -> Self {
+        Self { range, direction, previous: None, cells: EMPTY_RANGE_CELLS_MIN - 1, widest: None }
     }
 
     /// Records that the scan has reached `key`.
-    fn step(&mut self, key: &Bytes, dead_cells: DeadCells) {
-        let after = KeyRange::all().after(key).start;
-        let (gap, rest) = match self.direction {
-            Direction::Forward => (
-                KeyRange { start: self.gap.start.clone(), end: Some(key.clone()) },
-                KeyRange { start: after, end: self.gap.end.clone() },
-            ),
-            Direction::Backward => (
-                KeyRange { start: after, end: self.gap.end.clone() },
-                KeyRange { start: self.gap.start.clone(), end: Some(key.clone()) },
-            ),
-        };
-        self.gap = gap;
-        self.end(dead_cells);
-        self.gap = rest;
+    fn step(&mut self, key: &[u8], dead_cells: DeadCells) {
+        self.close_gap(Some(key), dead_cells);
+        let previous = self.previous.get_or_insert_default();
+        previous.clear();
+        previous.extend_from_slice(key);
     }
 
-    /// Records that the scan has reached the end of the gap.
+    /// Records that the scan has reached the end of its range.
     fn end(&mut self, dead_cells: DeadCells) {
+        self.close_gap(None, dead_cells);
+    }
+
+    /// The gap between the previous key and the `next`, or the end of the range.
+    fn gap_before(&self, next: Option<&[u8]>) -> KeyRange {
+        let previous = self.previous.as_deref();
+        let (lower, upper) = match self.direction {
+            Direction::Forward => (previous, next),
+            Direction::Backward => (next, previous),
+        };
+        let mut gap = lower.map_or_else(|| self.range.clone(), |key| self.range.after(key));
+        if let Some(key) = upper {
+            gap.end = Some(Bytes::copy_from_slice(key));
+        }
+        gap
+    }
+
+    fn close_gap(&mut self, next: Option<&[u8]>, dead_cells: DeadCells) {
         let DeadCells { cells, hull: Some((start, end)) } = dead_cells else { return };
         if cells <= self.cells {
             return;
         }
-        let start = self.gap.start.clone().max(Bytes::copy_from_slice(&start));
-        let end = match (end.as_deref().map(Bytes::copy_from_slice), self.gap.end.clone()) {
+        let gap = self.gap_before(next);
+        let start = gap.start.max(Bytes::copy_from_slice(&start));
+        let end = match (end.as_deref().map(Bytes::copy_from_slice), gap.end) {
             (Some(end), Some(gap)) => Some(end.min(gap)),
             (end, gap) => end.or(gap),
         };
