@@ -438,8 +438,12 @@ fn trace_id(observed: &Observation<'_>) -> String {
 }
 
 fn span(app: &StorageName, observed: &Observation<'_>, now_us: u64) -> Span {
-    let (mut target, mut subject, mut parent_instance) = Default::default();
-    // It is made of several pieces, and would grow with each.
+    let mut subject = String::new();
+    let mut parent_instance = String::new();
+    // These two are made of several pieces, and would grow with each.
+    let (prefix, name) = observed.target;
+    let target_bytes = prefix.len() + "/".len() + name.len();
+    let mut target = String::with_capacity(target_bytes.min(NAME_BYTES_MAX));
     let operation_bytes = observed.method.len() + " /".len() + observed.operation.len();
     let mut operation = String::with_capacity(operation_bytes.min(NAME_BYTES_MAX));
     push_target(&mut target, observed);
