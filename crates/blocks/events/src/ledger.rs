@@ -13,11 +13,13 @@
 //!
 //! This file handles a message that is acknowledged at its first attempt. `parking.rs` handles failed messages,
 //! `spill.rs` those that wait behind them, and `urgent.rs` those that overtake a backlog. `changes.rs` queues the writes of all
-//! three, and `committed.rs` follows up their commit. `ack_set.rs` holds which messages are settled.
+//! three, and `committed.rs` follows up their commit. `ack_set.rs` holds which messages are settled, and `drops.rs` corrects the count of those
+//! that the topic has dropped at its limit.
 
 mod ack_set;
 mod changes;
 mod committed;
+mod drops;
 pub(crate) mod lanes;
 mod parking;
 mod pending;
@@ -114,6 +116,8 @@ pub(crate) struct Ledger {
     pub(crate) settled_count: u64,
     /// The last message that the topic has dropped at its limit. Those up to it are skipped, and the log may have gaps.
     pub(crate) dropped_to: Option<Stamp>,
+    /// `None` unless the topic drops at its limit, and counts what this group misses.
+    handled: Option<Box<drops::Handled>>,
     /// Stored runs that the reader has not come to yet.
     restored: VecDeque<Span>,
     /// Every message up to this one has been read, or lies in a stored run.
@@ -170,6 +174,7 @@ impl Ledger {
             settled: AckSet::new(floor),
             settled_count: cursor.settled,
             dropped_to: None,
+            handled: None,
             restored: spans.into(),
             read_to: floor,
             next_ordinal: 0,
@@ -463,6 +468,9 @@ impl Ledger {
     /// next plan.
     pub(crate) fn plan(&mut self, has_room: bool, limit: usize) -> Plan {
         let mut plan = Plan { covers: self.verdict_count, makes_room: true, ..Plan::default() };
+        if let Some(handled) = &mut self.handled {
+            handled.begin_commit();
+        }
 
         // On copies: the messages of the changes are settled only if the commit succeeds.
         let mut settled = self.settled.clone();

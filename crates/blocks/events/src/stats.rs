@@ -6,8 +6,8 @@ use crate::{
     error::StoreError,
     tables::{
         ATTEMPTS, CURSORS, Cursor, GROUPS, PARTITION, TOPICS, Tally, TopicKeys, Trim,
-        limits::{DROPS, Drops},
     },
+    topic_limits::read_drops,
 };
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Space};
 use outrigger_work::{Row, Scan};
@@ -22,7 +22,7 @@ pub struct TopicStats {
     pub published: u64,
     /// How many of them are still stored.
     pub stored: u64,
-    /// How many it has dropped at its limit before every group had handled them.
+    /// How many it has dropped at its limit, once for each group that has missed them.
     pub dropped: u64,
     /// Its groups, with or without consumers.
     pub groups: Vec<GroupStats>,
@@ -59,8 +59,7 @@ pub(crate) async fn topics(
         let published = read::<Tally>(&*snapshot, &of_topic.tally).await?.unwrap_or_default().0;
         let trim = read::<Trim>(&*snapshot, &of_topic.trim).await?.unwrap_or_default();
         let stored = published.saturating_sub(trim.start().deleted);
-        let drops = DROPS.key(&(broker.to_owned(), topic.clone()));
-        let dropped = read::<Drops>(&*snapshot, &drops).await?.unwrap_or_default().count;
+        let dropped = read_drops(&*snapshot, &(broker.to_owned(), topic.clone())).await?.count;
 
         let mut groups = Vec::new();
         let mut scan = Scan::new(&*snapshot, &GROUPS, of_topic.groups.clone());

@@ -4,12 +4,12 @@ use super::readers::Readers;
 use crate::{
     tables::{
         TOPICS,
-        limits::{DROPS, Drops, LIMITS, TopicLimit},
+        limits::{Drops, LIMITS, TopicLimit},
     },
-    topic_limits::{Usage, combine, read_usage},
+    topic_limits::{Usage, combine, read_drops, read_usage},
 };
 use outrigger_kernel::{StorageName, Wall};
-use outrigger_keyspace::{Level, Record, StoreFault};
+use outrigger_keyspace::{Level, StoreFault};
 use outrigger_server::{
     metrics::{Declared, Sample},
     problems::{Apps, ListedProblem, Severity, command_line},
@@ -85,9 +85,7 @@ impl LimitedTopic {
 
                 let exists = snapshot.get(&TOPICS.key(&names)).await?.is_some();
                 let usage = read_usage(&*snapshot, &names, space.world().wall()).await?;
-                let drops = snapshot.get(&DROPS.key(&names)).await?;
-                let drops = drops.map(|value| Drops::decode_record(value.bytes)).transpose()?;
-                let drops = drops.unwrap_or_default();
+                let drops = read_drops(&*snapshot, &names).await?;
                 let app = app.clone();
                 topics.push(Self {
                     app,

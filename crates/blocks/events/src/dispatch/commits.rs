@@ -153,10 +153,11 @@ impl Commits {
         saved: CommitOutcome,
     ) {
         match saved {
-            CommitOutcome::At(_) => {
+            CommitOutcome::At(revision) => {
                 self.saved = self.covers;
                 self.changes_max = CHANGES_MAX;
                 ledger.saved();
+                ledger.note_revision(revision);
                 if self.floor > self.swept {
                     self.swept = self.floor;
                     assignment.context.sweeper.request(Arc::clone(&assignment.topic));

@@ -8,8 +8,9 @@ use crate::{
         notice::{self, Notices},
     },
     ledger::Ledger,
+    names::TAIL_GROUP,
     running::Running,
-    tables::{Attempts, limits::DROPS},
+    tables::{Attempts, limits::{DROPS, HANDLED_LATE}},
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Watch};
@@ -73,8 +74,7 @@ impl NoticeReader {
         self.is_caught_up = true;
         let space = assignment.space().clone();
         let group = assignment.group_keys.clone();
-        let drops =
-            DROPS.key(&(assignment.context.broker.to_string(), assignment.topic.to_string()));
+        let drops = DROPS.key(&topic_names(assignment));
         self.reading =
             Some(Box::pin(notice::read(space, group, drops, claimed.clone(), reads.seen())));
     }
@@ -87,7 +87,7 @@ impl NoticeReader {
         ledger: &mut Ledger,
         notices: Result<Notices, StoreError>,
     ) -> bool {
-        let Notices { superseded, paused, dropped_to, entries, more } = match notices {
+        let Notices { superseded, paused, drops, entries, more } = match notices {
             Ok(notices) => notices,
             Err(error) => {
                 tracing::warn!(topic = %assignment.topic, %error, "notices could not be read");
@@ -97,7 +97,11 @@ impl NoticeReader {
             }
         };
         self.is_paused = paused.unwrap_or(self.is_paused);
-        ledger.dropped_to = dropped_to;
+        if let Some(drops) = drops {
+            // What a tail misses is not counted.
+            let is_counted = !assignment.group.starts_with(TAIL_GROUP);
+            ledger.note_drops(drops, is_counted.then(|| HANDLED_LATE.key(&topic_names(assignment))));
+        }
 
         // Unless another signal has come during this read.
         self.may_be_paused &= !self.is_caught_up;
@@ -120,6 +124,10 @@ impl NoticeReader {
         self.is_caught_up &= !more;
         superseded
     }
+}
+
+fn topic_names(assignment: &Assignment) -> (String, String) {
+    (assignment.context.broker.to_string(), assignment.topic.to_string())
 }
 
 /// The remaining backoff of a failed message; never more than the original backoff, however far the clock jumped.

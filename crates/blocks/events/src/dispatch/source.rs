@@ -172,6 +172,7 @@ impl Source for LogSource<'_> {
     fn settle(&mut self, message: Pending) {
         count(&self.assignment.counters.acked);
         self.ledger.settle(&message);
+        self.ledger.note_handled(&message);
     }
 
     fn put_back(&mut self, messages: Vec<(Pending, Option<Retry>)>) {
@@ -193,6 +194,7 @@ impl Source for LogSource<'_> {
         if cause == Cause::Expired {
             count(&counters.expired);
         }
+        self.ledger.note_handled(&message);
 
         let is_kept = subscriber
             .options

@@ -22,8 +22,8 @@ pub(crate) struct Notices {
     pub(crate) superseded: bool,
     /// Whether the group is paused, if it exists.
     pub(crate) paused: Option<bool>,
-    /// The last message that the topic has dropped at its limit, if any.
-    pub(crate) dropped_to: Option<Stamp>,
+    /// What the topic has dropped, if it has ever had a limit that drops.
+    pub(crate) drops: Option<Drops>,
     /// The key of each notice, and the failed message that it names.
     pub(crate) entries: Vec<(Bytes, Option<(Stamp, Attempts)>)>,
     /// Whether there are more.
@@ -66,7 +66,6 @@ pub(crate) async fn read(
     let paused = registered.map(|group| group.paused);
     let drops = snapshot.get(&drops).await?;
     let drops = drops.map(|value| Drops::decode_record(value.bytes)).transpose()?;
-    let dropped_to = drops.map(|drops| drops.through.into());
 
     let mut entries = Vec::with_capacity(page.entries.len());
     for entry in page.entries {
@@ -75,5 +74,5 @@ pub(crate) async fn read(
         let attempts = attempts.map(|value| Attempts::decode_record(value.bytes)).transpose()?;
         entries.push((entry.key, attempts.map(|attempts| (stamp, attempts))));
     }
-    Ok(Notices { superseded, paused, dropped_to, entries, more: page.more })
+    Ok(Notices { superseded, paused, drops, entries, more: page.more })
 }

@@ -4,13 +4,15 @@
 //! |---|---|---|
 //! | `0x0230` | broker, app | [`AppLimits`]: the limits that the app's component sets; expires |
 //! | `0x0231` | broker, topic | [`Drops`]: what the topic has dropped at its limit |
+//! | `0x0232` | broker, topic | a counter: how many of those were in flight, and were handled after all |
 
-use super::StoredStamp;
+use super::{StoredStamp, Tally};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::Table;
 
 pub(crate) const LIMITS: Table<(String, StorageName), AppLimits> = Table::new(0x0230);
 pub(crate) const DROPS: Table<(String, String), Drops> = Table::new(0x0231);
+pub(crate) const HANDLED_LATE: Table<(String, String), Tally> = Table::new(0x0232);
 
 /// The limits of one app.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -55,10 +57,13 @@ pub(crate) struct Drops {
     /// No message up to this one is delivered any more, unless it is or was a dead letter.
     #[prost(message, required, tag = "1")]
     pub(crate) through: StoredStamp,
-    /// How many of them some group had not handled.
+    /// How many of them were unhandled, once for each group. It includes those of [`HANDLED_LATE`].
     #[prost(uint64, tag = "2")]
     pub(crate) count: u64,
     /// When the count last grew.
     #[prost(uint64, tag = "3")]
     pub(crate) last_at_ms: u64,
+    /// The revision at which the last drop has seen the groups. The count ignores what they have committed since.
+    #[prost(uint64, tag = "4")]
+    pub(crate) counted_at_revision: u64,
 }

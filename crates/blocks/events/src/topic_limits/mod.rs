@@ -33,4 +33,4 @@ pub(crate) use gate::Patience;
 pub(crate) use registry::TopicLimits;
 pub(crate) use rules::{Usage, combine};
 pub(crate) use syntax::parse;
-pub(crate) use usage::read_usage;
+pub(crate) use usage::{read_drops, read_usage};

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     dead_letter::was_given_up,
+    names::TAIL_GROUP,
     tables::{GroupKeys, full_size, limits::TopicLimit, stamp_of},
 };
 use outrigger_keyspace::{Direction, Entry, KeyRange, Stamp, StoreFault, Write};
@@ -22,7 +23,7 @@ pub(super) struct Dropped {
     pub(super) unparking: Vec<Write>,
     /// The last of all; `None` if there are none.
     pub(super) through: Option<Stamp>,
-    /// How many different ones some group had not handled.
+    /// How many were unhandled, once for each group.
     pub(super) count: u64,
     pub(super) load: Load,
     /// Whether another commit may find more to drop.
@@ -42,6 +43,43 @@ struct Front {
     candidates: Vec<Candidate>,
     /// Whether later ones were left out.
     is_partial: bool,
+}
+
+/// Counts the groups that miss a dropped message. A tail only looks, and misses nothing.
+struct Misses<'a> {
+    topic: &'a TopicView<'a>,
+    /// The index of each other group, and the last message that was counted for it.
+    counted_to: Vec<(usize, Stamp)>,
+}
+
+impl<'a> Misses<'a> {
+    /// A message up to `dropped_to` is counted already. It was in flight when it was dropped, and has been parked since.
+    fn new(topic: &'a TopicView<'a>, dropped_to: Stamp) -> Self {
+        let groups = topic.groups.iter().enumerate();
+        let subscribers = groups.filter(|(_, name)| !name.starts_with(TAIL_GROUP));
+        Self { topic, counted_to: subscribers.map(|(index, _)| (index, dropped_to)).collect() }
+    }
+
+    /// How many further groups miss the message `stamp` without its copy in the log, or the one that is `parked_for` a group.
+    fn count(&mut self, stamp: Stamp, parked_for: Option<usize>) -> u64 {
+        if self.counted_to.is_empty() {
+            // The first subscriber will miss it.
+            return u64::from(parked_for.is_none());
+        }
+
+        let mut count = 0;
+        for (index, counted_to) in &mut self.counted_to {
+            let is_missed = match parked_for {
+                Some(group) => group == *index,
+                None => !self.topic.has_settled(*index, stamp),
+            };
+            if is_missed && stamp > *counted_to {
+                *counted_to = stamp;
+                count += 1;
+            }
+        }
+        count
+    }
 }
 
 /// Chooses what `topic` drops next. It holds `load`, its log begins after `floor`, and it has dropped up to `dropped_to` before.
@@ -70,8 +108,7 @@ pub(super) async fn choose(
     }
 
     let Front { candidates, is_partial } = front(topic, &groups, floor, DROP_BATCH).await?;
-    // A message up to here is counted already. It was in flight when it was dropped, and has been parked since.
-    let mut counted_to = dropped_to;
+    let mut misses = Misses::new(topic, dropped_to);
     for (index, candidate) in candidates.into_iter().enumerate() {
         // All copies of a message go together, since dispatchers skip it by its stamp.
         if dropped.through != Some(candidate.stamp) {
@@ -89,10 +126,8 @@ pub(super) async fn choose(
         if was_given_up(stored) {
             return Ok(dropped);
         }
-        let is_unhandled = !stored.is_empty() && (group.is_some() || !topic.is_settled(stamp));
-        if is_unhandled && stamp > counted_to {
-            counted_to = stamp;
-            dropped.count += 1;
+        if !stored.is_empty() {
+            dropped.count += misses.count(stamp, group);
         }
 
         dropped.through = Some(stamp);

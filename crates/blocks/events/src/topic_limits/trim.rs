@@ -200,7 +200,11 @@ impl BoundedTopic {
         let dropped_to = Stamp::from(drops.through);
         let Dropped { from_log, unparking, through, count, load: freed, has_more } =
             oldest::choose(topic, &self.limit, *load, trim.floor.into(), dropped_to).await?;
-        let Some(through) = through else { return Ok(false) };
+        // The record is written before the first drop, so that dispatchers note what they handle by then.
+        let is_announced = drops.counted_at_revision > 0;
+        if through.is_none() && is_announced {
+            return Ok(false);
+        }
 
         *load = *load - freed;
         writes.extend(unparking);
@@ -208,7 +212,8 @@ impl BoundedTopic {
             delete_front(topic.snapshot, &self.keys, &self.names, false, &from_log, trim).await?,
         );
 
-        drops.through = through.max(dropped_to).into();
+        drops.through = through.unwrap_or_default().max(dropped_to).into();
+        drops.counted_at_revision = topic.snapshot.revision();
         if count > 0 {
             drops.count += count;
             drops.last_at_ms = topic.now.0;

@@ -4,7 +4,9 @@ use super::rules::{Load, Usage};
 use crate::{
     names::TAIL_GROUP,
     tables::{
-        ATTEMPTS, CURSORS, Cursor, GROUPS, Message, PARTITION, Span, Tally, TopicKeys, Trim, unpack,
+        ATTEMPTS, CURSORS, Cursor, GROUPS, Message, PARTITION, Span, Tally, TopicKeys, Trim,
+        limits::{DROPS, Drops, HANDLED_LATE},
+        unpack,
     },
 };
 use bytes::Bytes;
@@ -54,13 +56,11 @@ impl<'a> TopicView<'a> {
         self.cursors.iter().map(|(floor, _)| *floor).min().unwrap_or_default()
     }
 
-    /// Whether there are groups, and each has settled this message of the log.
-    pub(super) fn is_settled(&self, stamp: Stamp) -> bool {
-        let has_settled = |(floor, runs): &(Stamp, Vec<Span>)| {
-            let run = runs.get(runs.partition_point(|run| run.last < stamp));
-            stamp <= *floor || run.is_some_and(|run| run.first <= stamp)
-        };
-        !self.cursors.is_empty() && self.cursors.iter().all(has_settled)
+    /// Whether the group with this `index` has settled this message of the log.
+    pub(super) fn has_settled(&self, index: usize, stamp: Stamp) -> bool {
+        let Some((floor, runs)) = self.cursors.get(index) else { return false };
+        let run = runs.get(runs.partition_point(|run| run.last < stamp));
+        stamp <= *floor || run.is_some_and(|run| run.first <= stamp)
     }
 
     /// The messages of the log above the floor of `trim`, and those that groups have parked.
@@ -95,6 +95,19 @@ pub(crate) async fn read_usage(
     let topic = TopicView::read(snapshot, names, &keys, now).await?;
     let trim: Trim = read_or_default(snapshot, &keys.trim).await?;
     Ok(Usage { load: topic.load(&trim).await?, age: topic.age(&trim).await? })
+}
+
+/// What the topic with these `names` has dropped. The count leaves out the messages that were handled after all.
+pub(crate) async fn read_drops(
+    snapshot: &dyn Snapshot,
+    names: &(String, String),
+) -> Result<Drops, StoreFault> {
+    let mut drops: Drops = read_or_default(snapshot, &DROPS.key(names)).await?;
+    if drops.count > 0 {
+        let Tally(handled) = read_or_default(snapshot, &HANDLED_LATE.key(names)).await?;
+        drops.count = drops.count.saturating_sub(handled);
+    }
+    Ok(drops)
 }
 
 /// When a stored message was published; `None` if it was erased, or is damaged.

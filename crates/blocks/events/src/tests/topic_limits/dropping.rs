@@ -34,7 +34,26 @@ async fn a_running_consumer_skips_what_was_dropped_after_it_was_read() {
     permits.add_permits(100);
     setup.pass(SECOND * 5).await;
     assert_eq!(recorder.texts(), ["0", "95", "96", "97", "98", "99"], "the first was in flight");
+    assert_eq!(counts(&broker, "t").await.1, 94, "the first was not lost");
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_one_group_handles_late_still_counts_for_another() {
+    let setup = Setup::new();
+    let broker = limited(&setup, "t: maxEvents=5, whenFull=dropOldest");
+    let away = Recorder::acks(&setup);
+    assert!(subscribe(&broker, options("t", "away"), &away).await.stop(SECOND).await.settled);
+    let (recorder, permits) = on_permit(&setup);
+    let _handle = subscribe(&broker, options("t", "g"), &recorder).await;
+    assert_eq!(accepted(&setup, &broker, 6).await, 6);
+    setup.pass(SECOND).await;
+    assert_eq!(counts(&broker, "t").await, (5, 2));
+
+    permits.add_permits(6);
+    setup.pass(SECOND).await;
+    assert_eq!(recorder.texts(), numbers(6));
+    assert_eq!(counts(&broker, "t").await, (5, 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +72,7 @@ async fn a_group_that_was_away_has_an_exact_lag_afterwards() {
     assert_eq!(recorder.texts(), numbers(50)[45..]);
     assert_eq!(setup.lag(&broker, "t", "g").await, (0, 5));
     assert_eq!(setup.lag(&broker, "t", "away").await, (5, 5));
-    assert_eq!(counts(&broker, "t").await, (5, 45));
+    assert_eq!(counts(&broker, "t").await, (5, 90), "each group has missed 45");
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,8 +66,7 @@ async fn the_topic_stays_bounded_and_loses_only_what_it_counts() {
         if drops {
             assert_eq!(accepted.len(), 3_000);
             let lost = (accepted.len() - delivered.len()) as u64;
-            // Those that were in flight when they were dropped are counted too.
-            assert!((lost..=stats.published).contains(&stats.dropped), "{lost} lost: {stats:?}");
+            assert_eq!(stats.dropped, lost, "{stats:?}");
             assert!(lost >= 2_500, "only {lost} were skipped");
         } else {
             accepted.sort();
