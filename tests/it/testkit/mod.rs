@@ -4,6 +4,7 @@ mod clock;
 mod doubles;
 mod processes;
 mod simulate;
+mod topic_limits;
 
 use anyhow::{Context, Result, ensure};
 use outrigger_tests::{

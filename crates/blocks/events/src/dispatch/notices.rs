@@ -26,8 +26,8 @@ pub(super) struct NoticeReader {
     applied_to: u64,
     /// Whether the group is paused.
     is_paused: bool,
-    /// Whether a notice has been signalled and not read. It may be that of a pause.
-    may_be_paused: bool,
+    /// Whether there may be an unread notice, as at the start and after a signal. It may be that of a pause, or of a drop.
+    has_unread: bool,
 }
 
 impl NoticeReader {
@@ -40,7 +40,7 @@ impl NoticeReader {
             is_caught_up: false,
             applied_to: 0,
             is_paused,
-            may_be_paused: false,
+            has_unread: true,
         }
     }
 
@@ -48,14 +48,14 @@ impl NoticeReader {
         self.is_caught_up
     }
 
-    /// Whether the group is paused, or may be.
+    /// Whether the group is paused, or an unread notice may forbid a delivery.
     pub(super) fn holds_deliveries(&self) -> bool {
-        self.is_paused || self.may_be_paused
+        self.is_paused || self.has_unread
     }
 
     pub(super) fn on_signal(&mut self) {
         self.is_caught_up = false;
-        self.may_be_paused = true;
+        self.has_unread = true;
     }
 
     /// Starts reading the notices that were signalled. `saved` is the number of the last committed change.
@@ -104,7 +104,7 @@ impl NoticeReader {
         }
 
         // Unless another signal has come during this read.
-        self.may_be_paused &= !self.is_caught_up;
+        self.has_unread &= !self.is_caught_up;
         let mono = assignment.now();
         let wall = assignment.space().world().wall();
         let any = !entries.is_empty();

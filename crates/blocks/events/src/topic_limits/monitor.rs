@@ -6,7 +6,7 @@ use crate::{
     limits::COMMIT_WITHIN,
     tables::{ATTEMPTS, CURSORS},
 };
-use outrigger_kernel::Deadline;
+use outrigger_kernel::{BoxFuture, Deadline, sandbox::sleep_until_due};
 use outrigger_keyspace::Hold;
 use outrigger_work::until_done;
 use std::{sync::Arc, time::Duration};
@@ -31,6 +31,7 @@ pub(super) async fn run(topic: BoundedTopic, gate: Arc<Gate>) {
     loop {
         let was_on_hold = space.hold() != Hold::Released;
         let (usage, took) = until_done(world, "topic limits", || measure(&topic, &gate)).await;
+        let recheck = until_recheck(&topic, usage, was_on_hold);
 
         let pause = PAUSE_MIN.max(took * PAUSE_FACTOR).min(RECHECK_INTERVAL);
         world.sleep(pause).await;
@@ -42,15 +43,29 @@ pub(super) async fn run(topic: BoundedTopic, gate: Arc<Gate>) {
             }
         }
 
-        let is_ageing = topic.limit.age_ms_max.is_some() && usage.load.events > 0;
         tokio::select! {
             biased;
             () = gate.measurement_wanted.notified() => {}
             _ = log.changed() => {}
             _ = cursors.changed() => {}
             _ = parked.changed() => {}
-            () = world.sleep(RECHECK_INTERVAL), if is_ageing || was_on_hold => {}
+            () = recheck => {}
         }
+    }
+}
+
+/// Ends when a topic that holds `usage` has to be measured although no commit has changed it.
+fn until_recheck(topic: &BoundedTopic, usage: Usage, was_on_hold: bool) -> BoxFuture<'static, ()> {
+    let world = &**topic.space.world();
+    let age_max = topic.limit.age_ms_max.map(Duration::from_millis);
+    match age_max {
+        // As scheduled work, so that a test runtime stops its clock there.
+        Some(age_max) if usage.load.events > 0 && usage.age < age_max => {
+            sleep_until_due(world, age_max - usage.age, RECHECK_INTERVAL)
+        }
+        Some(_) if usage.load.events > 0 => world.sleep(RECHECK_INTERVAL),
+        _ if was_on_hold => world.sleep(RECHECK_INTERVAL),
+        _ => Box::pin(std::future::pending()),
     }
 }
 

@@ -91,13 +91,11 @@ impl Sources {
 
 impl TopicLimits {
     pub(crate) fn new(space: Space, broker: Arc<str>, sweeper: Arc<Sweeper>) -> Self {
-        // A test of an application asks for all events that were published, so nothing is deleted, and a topic would stay full.
-        let is_off = space.world().sandbox().is_some();
         Self {
             space,
             broker,
             sweeper,
-            are_none: AtomicBool::new(is_off),
+            are_none: AtomicBool::new(false),
             gates: ArcSwap::default(),
             sources: Mutex::default(),
             changed: Notify::new(),
@@ -109,7 +107,7 @@ impl TopicLimits {
     pub(crate) fn set(&self, app: &StorageName, topics: Vec<TopicLimit>) {
         let limits = AppLimits { topics, ..AppLimits::default() };
         let mut sources = self.sources.lock();
-        if self.space.world().sandbox().is_some() || sources.own.get(app) == Some(&limits) {
+        if sources.own.get(app) == Some(&limits) {
             return;
         }
         sources.own.insert(app.clone(), limits.clone());
@@ -165,9 +163,6 @@ impl TopicLimits {
     /// Stores the limits of this process's apps, and follows those of all, until it is stopped.
     pub(crate) async fn follow(self: Arc<Self>) {
         let world = &**self.space.world();
-        if world.sandbox().is_some() {
-            return;
-        }
         let _ends_monitors = self.stop.clone().drop_guard();
         let mut changes = self.space.watch(self.range());
         let mut renewal = Deadline::after(world, RENEWAL_INTERVAL);
@@ -240,7 +235,9 @@ impl TopicLimits {
     fn update_gates(&self, sources: &Sources) {
         // Until then, it is not known whether another app forbids what the own ones choose.
         let Some(stored) = &sources.stored else { return };
-        let by_app: BTreeMap<_, _> = stored.iter().chain(&sources.unsaved).collect();
+        // The last for each app applies. The own ones stand in for a row that has expired over a jump of the clock.
+        let by_app: BTreeMap<_, _> =
+            sources.own.iter().chain(stored).chain(&sources.unsaved).collect();
         let limits = combine(by_app.into_values().flat_map(|limits| &limits.topics));
 
         let mut unused = BTreeMap::clone(&self.gates.load());

@@ -182,11 +182,25 @@ impl BoundedTopic {
 
         let leaving = &page.entries[..count];
         let Changes { trim, writes, .. } = changes;
-        writes.extend(
-            delete_front(topic.snapshot, &self.keys, &self.names, is_compacted, leaving, trim)
-                .await?,
-        );
+        writes.extend(self.remove_front(topic, is_compacted, leaving, trim).await?);
         Ok(page.more && count == page.entries.len())
+    }
+
+    /// Moves `trim` past `leaving`, the front of the log, and returns the writes that delete it.
+    async fn remove_front(
+        &self,
+        topic: &TopicView<'_>,
+        is_compacted: bool,
+        leaving: &[Entry],
+        trim: &mut Trim,
+    ) -> Result<Vec<Write>, StoreError> {
+        let writes =
+            delete_front(topic.snapshot, &self.keys, &self.names, is_compacted, leaving, trim)
+                .await?;
+        // A test of an app asks for all events that were published. Below the floor they neither count nor are delivered, unless the
+        // topic is compacted.
+        let keeps_rows = self.space.world().sandbox().is_some() && !is_compacted;
+        Ok(if keeps_rows { Vec::new() } else { writes })
     }
 
     /// Drops messages while they are too old or `load` is above the limit. Returns whether more may have to go.
@@ -208,9 +222,7 @@ impl BoundedTopic {
 
         *load = *load - freed;
         writes.extend(unparking);
-        writes.extend(
-            delete_front(topic.snapshot, &self.keys, &self.names, false, &from_log, trim).await?,
-        );
+        writes.extend(self.remove_front(topic, false, &from_log, trim).await?);
 
         drops.through = through.unwrap_or_default().max(dropped_to).into();
         drops.counted_at_revision = topic.snapshot.revision();
