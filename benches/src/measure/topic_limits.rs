@@ -2,7 +2,7 @@
 
 use crate::{
     process::{Folder, outrigger_grpc, part},
-    report::{Figure, rate},
+    report::{Figure, median, rate},
     store::runtime,
     topics::{Consumer, Publisher},
 };
@@ -16,8 +16,9 @@ use std::{
     path::Path,
     time::Duration,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
+const BOUNDED: &str = "flood";
 const FLOOD_SECONDS: u64 = 300;
 const LIMIT: u64 = 2_000;
 const CONSUMED_PER_SECOND: u32 = 200;
@@ -26,8 +27,11 @@ const PADDING_BYTES: usize = 1_000;
 /// The publishes of the flood that may be open. Beyond, it waits, as a client with a pool of connections does.
 const FLOOD_OPEN_MAX: usize = 128;
 const OTHER_PUBLISHERS: usize = 8;
-/// The other topic is measured for this part of the flood's time, before, during and after it.
-const OTHER_TIME_DIVISOR: u32 = 20;
+/// How often the other topic is measured in each way, and for how long.
+const ROUNDS: usize = 9;
+const OTHER_TIME: Duration = Duration::from_secs(1);
+/// In this time a flood refills its topic, from which the consumer has taken events since the last round.
+const REFILL_TIME: Duration = Duration::from_millis(500);
 /// The peak of the flood's last third may be this many times that of its second.
 const GROWTH_MAX: f64 = 1.25;
 /// A consumer that has got nothing for this long has got everything.
@@ -41,43 +45,98 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-fn flood_with(choice: &str) -> Result<[Figure; 4]> {
+/// The rates of the other topic in one round.
+struct Round {
+    alone: f64,
+    beside_flood: f64,
+    /// Beside the same publishes to a topic without a limit, which shows what part of the difference is due to the limit.
+    beside_unbounded: f64,
+}
+
+/// The floods of one runtime.
+struct Floods {
+    grpc: u16,
+    /// The number of the last event.
+    last: u64,
+    /// The numbers of the events that the bounded topic has accepted.
+    accepted: HashSet<u64>,
+}
+
+impl Floods {
+    /// Floods `topic` for `time`, and runs `observing` meanwhile.
+    async fn during<T>(
+        &mut self,
+        topic: &'static str,
+        time: Duration,
+        observing: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        // In a task of its own, or the other topic's clients would wait for it on their thread.
+        let flooding = tokio::spawn(flood(self.grpc, topic, self.last, Instant::now() + time));
+        let observed = observing.await?;
+        let (last, accepted) = flooding.await??;
+        self.last = last;
+        if topic == BOUNDED {
+            self.accepted.extend(accepted);
+        }
+        Ok(observed)
+    }
+
+    /// The rate of the `other` topic while `topic` is flooded.
+    async fn rate_beside(&mut self, topic: &'static str, other: &mut Consumer) -> Result<f64> {
+        let grpc = self.grpc;
+        let measuring = async {
+            sleep(REFILL_TIME).await;
+            rate_of_other(grpc, other, OTHER_TIME).await
+        };
+        self.during(topic, REFILL_TIME + OTHER_TIME, measuring).await
+    }
+}
+
+fn flood_with(choice: &str) -> Result<[Figure; 5]> {
     let home = Folder::new()?;
     let head = "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {name: pubsub}";
     let entry =
-        format!("{{name: topicLimits, value: 'flood: maxEvents={LIMIT}, whenFull={choice}'}}");
+        format!("{{name: topicLimits, value: '{BOUNDED}: maxEvents={LIMIT}, whenFull={choice}'}}");
     let spec = format!("spec: {{type: pubsub.outrigger, version: v1, metadata: [{entry}]}}");
     home.write("resources/pubsub.yaml", &format!("{head}\n{spec}\n"))?;
     let flags = ["--app-id", "events", "--resources-path", "resources"];
     let (server, grpc) = outrigger_grpc(&home, &flags)?;
 
     let time = Duration::from_secs(part(FLOOD_SECONDS));
-    let other_time = time / OTHER_TIME_DIVISOR;
     let received = RefCell::new(HashSet::new());
     let sample = || -> Result<[u64; 2]> {
         Ok([folder_bytes(&home.path().join("data")), server.status("VmRSS")? * 1_024])
     };
-    let (before, accepted, peaks, during, after) = runtime()?.block_on(async {
-        let mut consumer = Consumer::ours(grpc, "flood").await?;
+    let mut floods = Floods { grpc, last: 0, accepted: HashSet::new() };
+    let (peaks, rounds) = runtime()?.block_on(async {
+        let mut consumer = Consumer::ours(grpc, BOUNDED).await?;
         let mut other = Consumer::ours(grpc, "other").await?;
         warm_up(grpc, &mut other).await?;
-        let before = rate_of_other(grpc, &mut other, other_time).await?;
 
-        // The other topic comes last, since what it writes would hide the growth of the flooded one.
-        let end = Instant::now() + time + other_time;
+        let is_over = Cell::new(false);
         let observing = async {
-            let peaks = peaks_of_thirds(time, sample).await?;
-            anyhow::Ok((peaks, rate_of_other(grpc, &mut other, other_time).await?))
+            let peaks = floods.during(BOUNDED, time, peaks_of_thirds(time, sample)).await?;
+
+            // The other topic comes last, since what it writes would hide the growth of the flooded one.
+            let mut rounds = Vec::new();
+            for _ in 0..ROUNDS {
+                let alone = rate_of_other(grpc, &mut other, OTHER_TIME).await?;
+                let beside_flood = floods.rate_beside(BOUNDED, &mut other).await?;
+                let beside_unbounded = floods.rate_beside("unbounded", &mut other).await?;
+                rounds.push(Round { alone, beside_flood, beside_unbounded });
+            }
+            is_over.set(true);
+            anyhow::Ok((peaks, rounds))
         };
-        let (accepted, (), (peaks, during)) =
-            tokio::try_join!(flood(grpc, end), consume(&mut consumer, end, &received), observing)?;
-        let after = rate_of_other(grpc, &mut other, other_time).await?;
-        anyhow::Ok((before, accepted, peaks, during, after))
+        let (observed, ()) =
+            tokio::try_join!(observing, consume(&mut consumer, &is_over, &received))?;
+        anyhow::Ok(observed)
     })?;
 
-    let path = "/v1.0-alpha1/topics/pubsub/flood";
-    let topic = outrigger_tests::http::send(server.port, "GET", path, &[], b"")?.json();
+    let path = format!("/v1.0-alpha1/topics/pubsub/{BOUNDED}");
+    let topic = outrigger_tests::http::send(server.port, "GET", &path, &[], b"")?.json();
     let dropped = topic.get("dropped").and_then(Value::as_u64).unwrap_or(0);
+    let accepted = floods.accepted;
     let lost = accepted.difference(&received.borrow()).count() as u64;
 
     let question = |what| format!("a flood of {time:?} with whenFull={choice}: {what}");
@@ -87,8 +146,12 @@ fn flood_with(choice: &str) -> Result<[Figure; 4]> {
             .beside(format!("in its second: {second:.0} MB"))
             .goal(&format!("at most {GROWTH_MAX}x"), last <= second * GROWTH_MAX)
     };
-    let alone = f64::midpoint(before, after);
-    let ratio = during / alone;
+    let median_of = |value: fn(&Round) -> f64| median(rounds.iter().map(value).collect());
+    let during = rate(median_of(|round| round.beside_flood));
+    let alone = rate(median_of(|round| round.alone));
+    let ratio = median_of(|round| round.beside_flood / round.alone);
+    let unbounded = rate(median_of(|round| round.beside_unbounded));
+    let ratio_to_unbounded = median_of(|round| round.beside_flood / round.beside_unbounded);
     Ok([
         growth("disk", 0),
         growth("resident memory", 1),
@@ -97,10 +160,12 @@ fn flood_with(choice: &str) -> Result<[Figure; 4]> {
             format!("{lost} of {}", accepted.len()),
         )
         .beside(format!("counted as dropped: {dropped}"))
-        .goal("only what was dropped", lost <= dropped && (choice == "dropOldest" || dropped == 0)),
-        Figure::new(&question("another topic"), rate(during))
-            .beside(format!("without the flood: {}; ratio {ratio:.2}", rate(alone)))
+        .goal("only what was dropped", lost == dropped && (choice == "dropOldest" || dropped == 0)),
+        Figure::new(&question("another topic"), during.clone())
+            .beside(format!("without the flood: {alone}; ratio {ratio:.2}"))
             .goal("0.8x or more", ratio >= 0.8),
+        Figure::new(&question("what the limit costs another topic"), during)
+            .beside(format!("if the flooded topic has none: {unbounded}; ratio {ratio_to_unbounded:.2}")),
     ])
 }
 
@@ -118,16 +183,15 @@ async fn warm_up(grpc: u16, consumer: &mut Consumer) -> Result<()> {
     Ok(())
 }
 
-/// Publishes at a fixed rate until `end`, and returns the numbers of the accepted events.
-async fn flood(grpc: u16, end: Instant) -> Result<HashSet<u64>> {
-    let publisher = Publisher::ours(grpc, "flood").await?;
+/// Publishes the numbers after `number` at a fixed rate until `end`. Returns the last number, and those that were accepted.
+async fn flood(grpc: u16, topic: &str, mut number: u64, end: Instant) -> Result<(u64, HashSet<u64>)> {
+    let publisher = Publisher::ours(grpc, topic).await?;
     let interval = Duration::from_secs(1) / (CONSUMED_PER_SECOND * FLOOD_FACTOR);
     let padding = "x".repeat(PADDING_BYTES);
 
     let mut accepted = HashSet::new();
     let mut open = FuturesUnordered::new();
     let mut next_at = Instant::now();
-    let mut number = 0_u64;
     while Instant::now() < end || !open.is_empty() {
         tokio::select! {
             () = sleep_until(next_at), if open.len() < FLOOD_OPEN_MAX && Instant::now() < end => {
@@ -146,19 +210,21 @@ async fn flood(grpc: u16, end: Instant) -> Result<HashSet<u64>> {
             else => break,
         }
     }
-    Ok(accepted)
+    Ok((number, accepted))
 }
 
-/// Consumes slowly until `end`, and then all that is left.
+/// Consumes slowly until the last flood `is_over`, and then all that is left.
 async fn consume(
     consumer: &mut Consumer,
-    end: Instant,
+    is_over: &Cell<bool>,
     received: &RefCell<HashSet<u64>>,
 ) -> Result<()> {
     let mut next_at = Instant::now();
     loop {
-        sleep_until(next_at.min(end)).await;
-        next_at += Duration::from_secs(1) / CONSUMED_PER_SECOND;
+        if !is_over.get() {
+            sleep_until(next_at).await;
+            next_at += Duration::from_secs(1) / CONSUMED_PER_SECOND;
+        }
 
         let mut number = None;
         let next = consumer.next(|data| {
@@ -166,7 +232,12 @@ async fn consume(
         });
         tokio::select! {
             handled = next => handled?,
-            () = sleep_until(Instant::now().max(end) + DRAINED_AFTER) => return Ok(()),
+            () = sleep(DRAINED_AFTER) => {
+                if is_over.get() {
+                    return Ok(());
+                }
+                continue;
+            }
         }
         received.borrow_mut().insert(number.context("an event without a number")?);
     }
