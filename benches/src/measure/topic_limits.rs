@@ -164,8 +164,9 @@ fn flood_with(choice: &str) -> Result<[Figure; 5]> {
         Figure::new(&question("another topic"), during.clone())
             .beside(format!("without the flood: {alone}; ratio {ratio:.2}"))
             .goal("0.8x or more", ratio >= 0.8),
-        Figure::new(&question("what the limit costs another topic"), during)
-            .beside(format!("if the flooded topic has none: {unbounded}; ratio {ratio_to_unbounded:.2}")),
+        Figure::new(&question("what the limit costs another topic"), during).beside(format!(
+            "if the flooded topic has none: {unbounded}; ratio {ratio_to_unbounded:.2}"
+        )),
     ])
 }
 
@@ -184,7 +185,12 @@ async fn warm_up(grpc: u16, consumer: &mut Consumer) -> Result<()> {
 }
 
 /// Publishes the numbers after `number` at a fixed rate until `end`. Returns the last number, and those that were accepted.
-async fn flood(grpc: u16, topic: &str, mut number: u64, end: Instant) -> Result<(u64, HashSet<u64>)> {
+async fn flood(
+    grpc: u16,
+    topic: &str,
+    mut number: u64,
+    end: Instant,
+) -> Result<(u64, HashSet<u64>)> {
     let publisher = Publisher::ours(grpc, topic).await?;
     let interval = Duration::from_secs(1) / (CONSUMED_PER_SECOND * FLOOD_FACTOR);
     let padding = "x".repeat(PADDING_BYTES);

@@ -4,9 +4,7 @@ use crate::{
     counters::DispatchStats,
     dispatchers::Dispatchers,
     error::StoreError,
-    tables::{
-        ATTEMPTS, CURSORS, Cursor, GROUPS, PARTITION, TOPICS, Tally, TopicKeys, Trim,
-    },
+    tables::{ATTEMPTS, CURSORS, Cursor, GROUPS, PARTITION, TOPICS, Tally, TopicKeys, Trim},
     topic_limits::read_drops,
 };
 use outrigger_keyspace::{KeyRange, Level, Record, Snapshot, Space};

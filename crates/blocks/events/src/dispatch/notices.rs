@@ -10,7 +10,10 @@ use crate::{
     ledger::Ledger,
     names::TAIL_GROUP,
     running::Running,
-    tables::{Attempts, limits::{DROPS, HANDLED_LATE}},
+    tables::{
+        Attempts,
+        limits::{DROPS, HANDLED_LATE},
+    },
 };
 use outrigger_kernel::Wall;
 use outrigger_keyspace::{KeyRange, Watch};
@@ -100,7 +103,8 @@ impl NoticeReader {
         if let Some(drops) = drops {
             // What a tail misses is not counted.
             let is_counted = !assignment.group.starts_with(TAIL_GROUP);
-            ledger.note_drops(drops, is_counted.then(|| HANDLED_LATE.key(&topic_names(assignment))));
+            ledger
+                .note_drops(drops, is_counted.then(|| HANDLED_LATE.key(&topic_names(assignment))));
         }
 
         // Unless another signal has come during this read.

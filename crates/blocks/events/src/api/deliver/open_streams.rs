@@ -22,9 +22,9 @@ use outrigger_resources::TopicPattern;
 use outrigger_server::Components;
 use parking_lot::Mutex;
 use std::{
-    ops::ControlFlow,
     collections::BTreeMap,
     fmt,
+    ops::ControlFlow,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},

@@ -19,7 +19,8 @@
 use super::{
     consumer_ids::{NoEffect, decide_for_stream},
     open_streams::{
-        ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, stand_by, until_ended,
+        ActiveRoutes, StreamRefused, StreamTopic, StreamingSubscriptions, TopicGuard, stand_by,
+        until_ended,
     },
     pattern_stream,
     standby::Standby,
