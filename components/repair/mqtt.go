@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 	"unicode"
 
 	"github.com/dapr/components-contrib/pubsub"
@@ -197,6 +198,11 @@ func (m *mqtt) Subscribe(ctx context.Context, request pubsub.SubscribeRequest, h
 	if slices.Contains(m.settings.discarded(), filter) {
 		return protocol.Refuse(codes.InvalidArgument, "%s is in discardTopics", filter)
 	}
+	// A namespace in front of a leading wildcard makes such a filter.
+	if !isFilter(filter) {
+		return protocol.Refuse(codes.InvalidArgument, "%q is no topic or pattern of MQTT: + and # must be whole levels", filter)
+	}
+	m.shared.expectSubscriptions(time.Now())
 	session, err := m.sessionOf(ctx, filter)
 	if err != nil {
 		return err

@@ -36,6 +36,8 @@ const (
 	mqtt31 = 3
 	// An app opens its subscriptions within this time of each other.
 	subscribingTime = 5 * time.Second
+	// Subscriptions that the runtime opens together follow each other within this time.
+	openingGap = 500 * time.Millisecond
 	// After so many attempts, a waiting message is logged.
 	attemptsUntilWarning = 120
 )
@@ -69,6 +71,7 @@ type mqttSession struct {
 	subscriptions map[string]mqttSubscription // By topic filter.
 	firstRouted   map[string]time.Time        // By topic filter, also for subscriptions that have ended.
 	deleted       []string                    // The topic filters for which an operator has deleted the group.
+	openingUntil  time.Time                   // Until then, more subscriptions are expected.
 	// Ends with the current connection. Its messages cannot be acknowledged later, and the broker sends them again.
 	connection   context.Context
 	disconnected context.CancelFunc
@@ -172,6 +175,37 @@ func (s *mqttSession) route(filter string, subscription mqttSubscription) {
 	}
 }
 
+// expectSubscriptions announces a subscription. From the first of a session until no more follow, messages wait. A message can
+// match a pattern and another subscription, and the one that opens later would miss what the other has acknowledged.
+func (s *mqttSession) expectSubscriptions(now time.Time) {
+	_, subscriptions := s.current()
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if len(subscriptions) == 0 || now.Before(s.openingUntil) {
+		s.openingUntil = now.Add(openingGap)
+	}
+}
+
+// openingLeft returns how long messages still wait for more subscriptions.
+func (s *mqttSession) openingLeft(now time.Time) time.Duration {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return max(s.openingUntil.Sub(now), 0)
+}
+
+// awaitSubscriptions returns the subscriptions once no more are expected.
+func (s *mqttSession) awaitSubscriptions() map[string]mqttSubscription {
+	for {
+		// In this order, because a subscription is announced before it is routed.
+		_, subscriptions := s.current()
+		left := s.openingLeft(time.Now())
+		if left == 0 {
+			return subscriptions
+		}
+		time.Sleep(left)
+	}
+}
+
 // markDeleted makes the messages of filter unwanted, until a subscription matches them.
 func (s *mqttSession) markDeleted(filter string) {
 	s.mutex.Lock()
@@ -272,8 +306,7 @@ func (s *mqttSession) receive(_ paho.Client, received paho.Message) {
 
 // deliver passes message to the matching subscriptions that are not yet in served.
 func (s *mqttSession) deliver(ctx context.Context, message *pubsub.NewMessage, served map[string]bool) error {
-	_, subscriptions := s.current()
-	for filter, subscription := range subscriptions {
+	for filter, subscription := range s.awaitSubscriptions() {
 		if matchesTopic(filter, message.Topic) && !served[filter] {
 			s.unclaimed.Delete(message)
 			served[filter] = false // It stays owed if the subscription ends for a while.
@@ -313,6 +346,10 @@ func matchesTopic(filter, topic string) bool {
 	wanted := strings.Split(strings.TrimPrefix(filter, "$queue/"), "/")
 	if len(wanted) > 2 && wanted[0] == "$share" {
 		wanted = wanted[2:]
+	}
+	// A wildcard does not match the broker's own topics, such as $SYS, which another subscription may have brought.
+	if strings.HasPrefix(topic, "$") && (wanted[0] == "#" || wanted[0] == "+") {
+		return false
 	}
 	levels := strings.Split(topic, "/")
 	for i, level := range wanted {

@@ -16,6 +16,30 @@ func TestTopicFilters(t *testing.T) {
 	}
 }
 
+func TestAWildcardLeavesOutTheTopicsOfTheBroker(t *testing.T) {
+	for filter, want := range map[string]bool{"$SYS/#": true, "#": false, "+/uptime": false} {
+		if matchesTopic(filter, "$SYS/uptime") != want {
+			t.Errorf("%s: want %v", filter, want)
+		}
+	}
+}
+
+func TestMessagesWaitOnlyForSubscriptionsThatOpenTogether(t *testing.T) {
+	session := mqttSession{subscriptions: map[string]mqttSubscription{}, firstRouted: map[string]time.Time{}}
+	start := time.Now()
+	for _, step := range []struct {
+		filter      string
+		after, want time.Duration
+	}{{"a/+", 0, openingGap}, {"a/b", openingGap / 2, openingGap}, {"later", 2 * openingGap, 0}} {
+		now := start.Add(step.after)
+		session.expectSubscriptions(now)
+		session.route(step.filter, mqttSubscription{ctx: t.Context()})
+		if got := session.openingLeft(now); got != step.want {
+			t.Errorf("%s: got %v", step.filter, got)
+		}
+	}
+}
+
 // Brokers store sessions under these ids, so a change would leave their messages behind.
 func TestTheClientIDOfATopicIsStable(t *testing.T) {
 	if got := (mqttSettings{ConsumerID: "shop"}).forTopic("abc").ConsumerID; got != "shop-ba7816bf8f01" {

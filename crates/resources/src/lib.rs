@@ -79,6 +79,7 @@ mod skipped;
 pub mod spellings;
 mod subscription;
 pub mod system;
+mod topic_filter;
 mod topic_pattern;
 mod topic_scopes;
 pub mod type_catalog;
@@ -119,6 +120,7 @@ pub use resolve::{
 pub use resource::{Body, Other, Resource};
 pub use settings::Settings;
 pub use subscription::{BulkSubscribe, RouteRule, Routes, Subscription, consumer_id};
+pub use topic_filter::{InvalidTopicFilter, TopicFilter};
 pub use topic_pattern::{InvalidTopicPattern, TopicPattern, is_topic_pattern};
 pub use topic_scopes::TopicScopes;
 pub use value::{Head, NamedValue, ValueSource};

@@ -40,6 +40,22 @@ impl TopicScopes {
         self.permits(self.subscription.get(app_id), topic)
     }
 
+    /// Whether the app may receive an event of `topic` through the MQTT topic filter `filter`.
+    ///
+    /// As in Dapr, a list may name the filter, which then stands for its topics. A protected topic must still be granted by its name.
+    #[must_use]
+    pub fn can_receive(&self, app_id: &str, filter: &str, topic: &str) -> bool {
+        let covers = |list: &BTreeSet<String>| list.contains(topic) || list.contains(filter);
+        if !self.allowed.is_empty() && !covers(&self.allowed) {
+            return false;
+        }
+        match self.subscription.get(app_id) {
+            Some(granted) if self.protected.contains(topic) => granted.contains(topic),
+            Some(granted) => covers(granted),
+            None => !covers(&self.protected),
+        }
+    }
+
     fn permits(&self, granted: Option<&BTreeSet<String>>, topic: &str) -> bool {
         if !self.allowed.is_empty() && !self.allowed.contains(topic) {
             return false;
@@ -162,5 +178,36 @@ mod tests {
             assert!(message.contains(why), "{text}: {message}");
         }
         assert!(parse_scopes("").unwrap().is_empty());
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_filter_in_a_list_stands_for_its_topics_except_protected_ones() {
+    let list = |names: &str| BTreeSet::from_iter(names.split_whitespace().map(str::to_owned));
+    for (allowed, granted, protected, expected) in [
+        ("", None, "", "a/1 a/2"),
+        ("", None, "a/2", "a/1"),
+        ("", None, "a/+", ""),
+        ("a/1", None, "", "a/1"),
+        ("a/+", None, "a/2", "a/1"),
+        ("", Some("a/2"), "", "a/2"),
+        ("", Some("a/+"), "a/2", "a/1"),
+        ("", Some("a/+ a/2"), "a/2", "a/1 a/2"),
+        ("", Some("a/+"), "a/+", "a/1 a/2"),
+        ("a/1", Some("a/+"), "", "a/1"),
+    ] {
+        let scopes = TopicScopes {
+            publishing: BTreeMap::new(),
+            subscription: granted
+                .map(|names| ("app".to_owned(), list(names)))
+                .into_iter()
+                .collect(),
+            allowed: list(allowed),
+            protected: list(protected),
+        };
+        let mut received = list("a/1 a/2");
+        received.retain(|topic| scopes.can_receive("app", "a/+", topic));
+        assert_eq!(received, list(expected), "{scopes:?}");
     }
 }

@@ -6,6 +6,7 @@ mod conformance;
 mod kills;
 mod limits;
 mod mqtt;
+mod mqtt_patterns;
 mod stores;
 
 use anyhow::{Result, ensure};

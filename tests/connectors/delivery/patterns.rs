@@ -102,3 +102,10 @@ fn redis_refuses_a_pattern_with_the_reason() -> Result<()> {
     until_shown(&node, "/v1.0-alpha1/problems", "cannot serve a pattern");
     Ok(())
 }
+
+#[test]
+fn rabbitmq_refuses_a_pattern_and_names_routing_keys() -> Result<()> {
+    let (_app, node) = start(Source::RabbitMq, "exchanges")?;
+    until_shown(&node, "/v1.0-alpha1/problems", "into the subscription's routingKey");
+    Ok(())
+}

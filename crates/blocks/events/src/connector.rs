@@ -88,6 +88,16 @@ pub trait ExternalBroker: Send + Sync + 'static {
         Box::pin(async { Err(ListTopicsError::Unsupported(remedy)) })
     }
 
+    /// Whether [`read`](Self::read) takes one of MQTT's topic filters in place of a topic. The topics of a pattern are then not listed.
+    fn takes_topic_filters(&self) -> bool {
+        false
+    }
+
+    /// The topic to which `message` was published, if a topic filter has read it.
+    fn topic_of<'a>(&self, _message: &'a Received) -> Option<&'a str> {
+        None
+    }
+
     /// Whether the app's group ends with its last reader, so that it can be missing after any restart.
     fn has_temporary_groups(&self) -> bool {
         false

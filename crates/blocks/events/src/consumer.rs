@@ -135,6 +135,11 @@ pub trait Consumer: Send + Sync + 'static {
         false
     }
 
+    /// Whether it may have the messages of `topic`, which its topic filter has matched. Others are settled without a delivery.
+    fn may_receive(&self, _topic: &str) -> bool {
+        true
+    }
+
     /// Whether its messages start sagas or workflows.
     fn is_trigger(&self) -> bool {
         false

@@ -18,6 +18,7 @@ use outrigger_events::{
 };
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::components::v1::{self as pb, pub_sub_client::PubSubClient};
+use outrigger_resources::is_topic_pattern;
 use outrigger_work::Streak;
 use std::{
     collections::{BTreeMap, HashMap},
@@ -39,6 +40,8 @@ const ACKS_MAX: usize = 1024;
 const SHORT_BATCH_WAIT: Duration = Duration::from_millis(20);
 /// Metadata of `PullMessages` that asks the companion to fetch up to this many events of a session at once.
 const BATCH_HEADER: &str = "x-subscription-batch";
+/// The metadata with the topic of a message that a topic filter has read. Kafka's messages have the same.
+const TOPIC: &str = "__topic";
 
 /// A broker behind a socket.
 pub(crate) struct PluggableBroker {
@@ -257,6 +260,16 @@ impl ExternalBroker for PluggableBroker {
         takes_back(&self.link, cause)
     }
 
+    fn takes_topic_filters(&self) -> bool {
+        self.link.companion_type().is_some_and(companion::is_mqtt)
+    }
+
+    fn topic_of<'a>(&self, message: &'a Received) -> Option<&'a str> {
+        // On other brokers a publisher could have set the entry.
+        let topic = message.metadata.get(TOPIC)?;
+        self.takes_topic_filters().then_some(topic.as_str())
+    }
+
     fn group<'a>(&'a self, group: &'a str) -> &'a str {
         self.link.only_group().unwrap_or(group)
     }
@@ -283,6 +296,7 @@ impl ExternalBroker for PluggableBroker {
             let link = self.link.for_group(group);
             let channel =
                 link.ready().await.map_err(|error| SubscribeError::External(error.to_string()))?;
+            let reads_filter = self.takes_topic_filters() && is_topic_pattern(topic);
             let (acks, waiting) = mpsc::channel(ACKS_MAX);
             let topic = pb::Topic { name: topic.to_owned(), metadata: self.metadata.clone() };
             let first = pb::PullMessagesRequest { topic: Some(topic), ..Default::default() };
@@ -314,6 +328,7 @@ impl ExternalBroker for PluggableBroker {
             let reader: Arc<dyn Reader> = Arc::new(PluggableReader {
                 link,
                 reads_sessions,
+                reads_filter,
                 messages: Mutex::new(messages),
                 acks: Mutex::new(Some(acks)),
                 unsettled: parking_lot::Mutex::default(),
@@ -366,6 +381,8 @@ struct PluggableReader {
     link: Arc<Link>,
     /// Whether each session of Service Bus is a lane.
     reads_sessions: bool,
+    /// Whether it reads a topic filter, whose messages come from many topics.
+    reads_filter: bool,
     messages: Mutex<Messages>,
     /// `None` once the request stream was ended.
     acks: Mutex<Option<mpsc::Sender<pb::PullMessagesRequest>>>,
@@ -375,7 +392,11 @@ struct PluggableReader {
 }
 
 impl PluggableReader {
-    fn received(&self, message: pb::PullMessagesResponse) -> Received {
+    fn received(&self, mut message: pb::PullMessagesResponse) -> Received {
+        if self.reads_filter {
+            message.metadata.insert(TOPIC.to_owned(), message.topic_name);
+        }
+
         let mut unsettled = self.unsettled.lock();
         unsettled.read += 1;
         let number = unsettled.read;

@@ -17,8 +17,8 @@ use crate::{
 };
 use lapin::{ExchangeKind, options::QueueDeleteOptions, types::ShortString};
 use outrigger_events::{
-    ConnectorError, ExternalBroker, NewMessage, PublishError, Reader, SubscribeError,
-    SubscribeOptions, TAIL_GROUP,
+    ConnectorError, ExternalBroker, ListTopicsError, NewMessage, PublishError, Reader,
+    SubscribeError, SubscribeOptions, TAIL_GROUP,
     dead_letter::{CAUSE, Cause, REDRIVE_GROUP},
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -333,6 +333,15 @@ impl ExternalBroker for RabbitBroker {
                 results.into_iter().map(|result| result.map_err(to_error)).collect(),
             )
         })
+    }
+
+    fn list_topics<'a>(
+        &'a self,
+        _prefix: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, ListTopicsError>> {
+        // AMQP cannot list exchanges, and a queue that is bound to a new one would miss its first events.
+        let remedy = "a topic of RabbitMQ is an exchange, and only routing keys have wildcards. Subscribe to each topic by its name. Or use one topic with exchangeKind: topic, publish with metadata.routingKey, and put the pattern into the subscription's routingKey";
+        Box::pin(std::future::ready(Err(ListTopicsError::Unsupported(remedy.to_owned()))))
     }
 
     fn check<'a>(

@@ -7,6 +7,7 @@ use crate::{
     resource::{Body, Resource},
     spellings::nearest,
     subscription::consumer_id,
+    topic_filter::TopicFilter,
     topic_pattern::is_topic_pattern,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,8 @@ fn check_subscriptions(resources: &[Resource], issues: &mut Vec<Issue>) {
 /// The types of brokers that can list their topics.
 const WITH_PATTERNS: [&str; 4] =
     ["pubsub.outrigger", "pubsub.in-memory", "pubsub.kafka", "pubsub.jetstream"];
+/// The types of brokers that match patterns themselves.
+const WITH_FILTERS: [&str; 2] = ["pubsub.mqtt3", "pubsub.mqtt"];
 
 /// Warns of patterns on brokers that cannot serve them. The app's other subscriptions work, so it is no error.
 fn check_patterns(resources: &[Resource], issues: &mut Vec<Issue>) {
@@ -71,13 +74,24 @@ fn check_patterns(resources: &[Resource], issues: &mut Vec<Issue>) {
             }
             _ => None,
         });
-        if let Some(type_name) = broker.filter(|name| !WITH_PATTERNS.contains(&name.as_str())) {
-            let message = format!(
+        let Some(type_name) = broker.map(String::as_str) else { continue };
+        let warning = |message: String| {
+            Issue::new(Severity::Warning, codes::BAD_VALUE, resource.origin.clone(), message)
+        };
+        if WITH_FILTERS.contains(&type_name) {
+            if let Err(error) = TopicFilter::parse(topic) {
+                let issue = warning(format!("{topic} {error}"));
+                issues.push(issue.remedy("Correct the pattern. Until then it gets no events."));
+            }
+        } else if !WITH_PATTERNS.contains(&type_name) {
+            let issue = warning(format!(
                 "{topic} is a pattern, which {type_name} does not support: the subscription gets no events"
-            );
-            let origin = resource.origin.clone();
-            let issue = Issue::new(Severity::Warning, codes::BAD_VALUE, origin, message);
-            issues.push(issue.remedy("Subscribe to each topic by its name."));
+            ));
+            issues.push(issue.remedy(if type_name == "pubsub.rabbitmq" {
+                "Subscribe to each topic by its name. Or use one topic with exchangeKind: topic, and put the pattern into the subscription's routingKey."
+            } else {
+                "Subscribe to each topic by its name."
+            }));
         }
     }
 }

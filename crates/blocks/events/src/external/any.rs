@@ -183,6 +183,11 @@ impl AnyBroker {
         matches!(self, Self::External(external) if external.broker.takes_back(cause))
     }
 
+    /// See [`ExternalBroker::takes_topic_filters`].
+    pub(crate) fn takes_topic_filters(&self) -> bool {
+        matches!(self, Self::External(external) if external.broker.takes_topic_filters())
+    }
+
     /// See [`ExternalBroker::has_id_property`].
     pub(crate) fn has_id_property(&self) -> bool {
         matches!(self, Self::External(external) if external.broker.has_id_property())

@@ -2,7 +2,9 @@
 
 use crate::{
     NewMessage, PublishError, SubscribeError, SubscribeOptions,
-    connector::{ConnectorError, DeleteGroupError, ExternalBroker, ListTopicsError, Reader},
+    connector::{
+        ConnectorError, DeleteGroupError, ExternalBroker, ListTopicsError, Reader, Received,
+    },
     dead_letter::Cause,
 };
 use outrigger_kernel::{BoxFuture, Deadline};
@@ -90,6 +92,16 @@ impl ExternalBroker for PrefixedTopics {
             let own = topics.iter().filter_map(|topic| topic.strip_prefix(&namespace));
             Ok(own.map(str::to_owned).collect())
         })
+    }
+
+    fn takes_topic_filters(&self) -> bool {
+        self.broker.takes_topic_filters()
+    }
+
+    fn topic_of<'a>(&self, message: &'a Received) -> Option<&'a str> {
+        let name = self.broker.topic_of(message)?;
+        // It was decided before anything was read.
+        if self.scoping.applies().ok()? { name.strip_prefix(&self.prefix) } else { Some(name) }
     }
 
     fn forget<'a>(

@@ -78,6 +78,10 @@ pub(in crate::pluggable) fn is_service_bus(type_name: &str) -> bool {
     type_name.to_ascii_lowercase().starts_with(SERVICE_BUS)
 }
 
+pub(in crate::pluggable) fn is_mqtt(type_name: &str) -> bool {
+    MQTT.iter().any(|mqtt_type| mqtt_type.eq_ignore_ascii_case(type_name))
+}
+
 /// Whether a subscription with this `metadata` reads the sessions of Service Bus, each in its order.
 pub(in crate::pluggable) fn reads_sessions(
     type_name: &str,
@@ -150,7 +154,7 @@ pub(in crate::pluggable) fn unsettled_max(
     } else if is_one_of(&SNS_SQS) {
         let is_single = setting(settings, "concurrencyMode") == Some("single");
         if is_single { 1 } else { limit("concurrencyLimit").unwrap_or(OF_SQS) }
-    } else if is_one_of(&MQTT) {
+    } else if is_mqtt(type_name) {
         OF_MQTT
     } else {
         u32::MAX
@@ -176,7 +180,7 @@ pub(in crate::pluggable) fn exclusive_session<'a>(
     type_name: &str,
     settings: &'a BTreeMap<String, String>,
 ) -> Option<(&'a str, &'a str)> {
-    if !MQTT.iter().any(|mqtt_type| mqtt_type.eq_ignore_ascii_case(type_name)) {
+    if !is_mqtt(type_name) {
         return None;
     }
     let server = setting(settings, "url")?.split_once("://")?.1.rsplit('@').next()?;

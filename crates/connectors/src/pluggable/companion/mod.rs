@@ -21,7 +21,8 @@ pub(super) mod service_bus;
 pub use catalog::has_type;
 pub(super) use catalog::{
     carries_metadata, consumer_id, exclusive_session, handlers_max, has_consumer_groups,
-    has_dead_letters, is_service_bus, location, reads_sessions, remove_handlers_max, unsettled_max,
+    has_dead_letters, is_mqtt, is_service_bus, location, reads_sessions, remove_handlers_max,
+    unsettled_max,
 };
 pub use launch::Launch;
 pub(super) use process::{Process, Processes};

@@ -18,6 +18,7 @@
 //! | `consumer_ids.rs` | whether a subscription gets the consumer group that it names |
 //! | `refusal.rs` | why a subscription is not opened |
 //! | `patterns.rs`, `pattern_stream.rs`, `topic_search.rs` | topic patterns: for routes, for streams, and finding their topics |
+//! | `topic_filter.rs` | a pattern that the broker matches itself |
 //! | `discovery.rs` | asking the app for its subscriptions |
 //! | `topic_consumer.rs`, `app_consumer.rs` | the consumers that the broker calls |
 //! | `delivery.rs` | one request to the app, through the policy stack |
@@ -68,6 +69,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod topic_consumer;
+mod topic_filter;
 mod topic_search;
 
 pub use event::attach;

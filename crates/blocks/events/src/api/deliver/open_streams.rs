@@ -10,6 +10,7 @@ use super::{
         Failure, Key, Refusals, Subscription, change_grace, in_flight, is_alike, is_same,
     },
     target::DeliveryTarget,
+    topic_filter::FilterScope,
 };
 use crate::{
     api::{component::PubsubComponent, reserved::ReservedTopics},
@@ -97,8 +98,10 @@ struct Open {
 #[derive(Debug)]
 pub(super) struct StreamTopic {
     pub(super) key: Key,
-    /// Set if the streams have asked for a pattern.
+    /// Set if the streams have asked for a pattern whose topics are listed.
     pub(super) pattern: Option<TopicPattern>,
+    /// Set if they have asked for one that the broker matches itself.
+    pub(super) filter: Option<Arc<FilterScope>>,
     /// Why the streams of a pattern do not get all of their events.
     pub(super) failure: Mutex<Option<Failure>>,
     /// The first stream's subscription, which decides retries and dead letters.
@@ -119,6 +122,7 @@ impl StreamingSubscriptions {
         target: &DeliveryTarget,
         subscription: Subscription,
         component: Arc<PubsubComponent>,
+        filter: Option<FilterScope>,
         spawn: impl FnOnce(TopicGuard, Arc<StreamTopic>),
     ) -> Result<(Arc<StreamTopic>, Membership), StreamRefused> {
         let mut open = self.open.lock();
@@ -131,7 +135,8 @@ impl StreamingSubscriptions {
 
         let context = Context::new(target.clone(), &component, &subscription, false)
             .map_err(|error| StreamRefused::Invalid(error.to_string()))?;
-        let pattern = subscription.is_pattern().then(|| subscription.checked_pattern(&component));
+        let pattern =
+            subscription.is_expanded(&component).then(|| subscription.checked_pattern(&component));
         let pattern =
             pattern.transpose().map_err(|error| StreamRefused::Invalid(error.to_string()))?;
         let key = subscription.key();
@@ -156,6 +161,7 @@ impl StreamingSubscriptions {
         let topic = Arc::new(StreamTopic {
             key,
             pattern,
+            filter: filter.map(Arc::new),
             failure: Mutex::default(),
             subscription: Arc::clone(&subscription),
             listeners: Listeners::new(in_flight(&component)),
@@ -220,7 +226,12 @@ impl StreamingSubscriptions {
             let is_reserved =
                 ReservedTopics::against_app(now, &old.name, &topic.subscription.topic).is_some();
             let is_allowed = |new: &PubsubComponent| {
-                topic.pattern.is_some() || new.can_subscribe(app_id, &topic.subscription.topic)
+                if topic.subscription.is_pattern() {
+                    // A broker of another type may serve it in the other way.
+                    topic.subscription.is_filter(new) == topic.filter.is_some()
+                } else {
+                    new.can_subscribe(app_id, &topic.subscription.topic)
+                }
             };
             match now
                 .of::<PubsubComponent>()

@@ -165,6 +165,7 @@ impl Supplier<'_> {
             key: subscription.key(),
             streams: Arc::clone(&self.guard.streams),
             target: self.target.clone(),
+            filter: None,
             route: None,
             listeners: Some(Arc::clone(&self.topic.listeners)),
         });

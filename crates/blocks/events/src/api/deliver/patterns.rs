@@ -1,6 +1,7 @@
 //! Turns the subscriptions that an app asks for into those that the reconciler opens: one for each topic and consumer group.
 //!
 //! A pattern becomes one ordinary subscription for each of its topics, so scopes, order, bulks and dead letters need no rule for it.
+//! A [topic filter](super::topic_filter) is opened as it is.
 
 use super::{
     consumer_ids::Decided,
@@ -72,7 +73,7 @@ impl Patterns {
         let mut places = BTreeMap::new();
         for subscription in asked.accepted {
             let opened = match components.get(&*subscription.pubsub) {
-                Some(component) if subscription.is_pattern() => {
+                Some(component) if subscription.is_expanded(component) => {
                     patterns.push((subscription, component));
                     continue;
                 }

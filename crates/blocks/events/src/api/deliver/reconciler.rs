@@ -21,7 +21,7 @@ use super::{
     grpc_app::GrpcApp,
     http_app::HttpApp,
     patterns::Patterns,
-    refusal::{Refusal, check, refused},
+    refusal::{Checked, Refusal, check, refused},
     slow_start::{self, SlowStart},
     subscription::{
         Key, Refusals, Subscription, change_grace, is_same, merge, note_refusal, report_left,
@@ -467,9 +467,10 @@ impl Reconciler {
         component: &Arc<PubsubComponent>,
     ) -> bool {
         let Some(served) = self.serving.get(key) else { return false };
-        *served.subscription == *subscription
-            && is_same(&served.component, component)
-            && component.can_subscribe(&self.shared.target.app_id, &key.topic)
+        // Only the scopes of the component limit a filter, and `is_same` compares them.
+        let is_allowed = subscription.is_filter(component)
+            || component.can_subscribe(&self.shared.target.app_id, &key.topic);
+        *served.subscription == *subscription && is_same(&served.component, component) && is_allowed
     }
 
     /// Opens the wanted subscriptions that are missing or have changed. Returns those that failed transiently.
@@ -561,7 +562,7 @@ impl Reconciler {
 
         Box::pin(async move {
             let world = Arc::clone(&target.world);
-            let (component, mut context) =
+            let Checked { component, mut context, filter } =
                 match check(&subscription, component, target.clone(), &channel) {
                     Ok(checked) => checked,
                     Err(problem) => return (key, Err(Refusal { problem, transient: false })),
@@ -585,6 +586,7 @@ impl Reconciler {
                 key: key.clone(),
                 streams,
                 target,
+                filter: filter.map(Arc::new),
                 route: Some(Arc::clone(&route)),
                 listeners: None,
             });

@@ -1,6 +1,9 @@
 //! Why the reconciler does not open a subscription: what is checked beforehand, and what a broker's error means.
 
-use super::{delivery::Context, subscription::Subscription, target::DeliveryTarget};
+use super::{
+    delivery::Context, subscription::Subscription, target::DeliveryTarget,
+    topic_filter::FilterScope,
+};
 use crate::{SubscribeError, api::PubsubComponent};
 use outrigger_calls::AppChannel;
 use outrigger_kernel::{Kind, Problem};
@@ -13,13 +16,20 @@ pub(super) struct Refusal {
     pub(super) transient: bool,
 }
 
+/// What a valid subscription is opened with.
+pub(super) struct Checked {
+    pub(super) component: Arc<PubsubComponent>,
+    pub(super) context: Context,
+    pub(super) filter: Option<FilterScope>,
+}
+
 /// Validates a subscription before the broker is called.
 pub(super) fn check(
     subscription: &Subscription,
     component: Option<Arc<PubsubComponent>>,
     target: DeliveryTarget,
     channel: &AppChannel,
-) -> Result<(Arc<PubsubComponent>, Context), Problem> {
+) -> Result<Checked, Problem> {
     let pubsub = &subscription.pubsub;
     let topic = &subscription.topic;
     let Some(component) = component else {
@@ -29,7 +39,13 @@ pub(super) fn check(
     };
 
     let app_id = &target.app_id;
-    if !component.can_subscribe(app_id, topic) {
+    let filter = FilterScope::of(subscription, &component, app_id)
+        .map_err(|error| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, error.to_string()))?;
+    let is_allowed = match &filter {
+        Some(filter) => !filter.is_empty(),
+        None => component.can_subscribe(app_id, topic),
+    };
+    if !is_allowed {
         let message = format!(
             "the app {app_id} may not subscribe to the topic {topic} of {pubsub}{}",
             component.protected_by(topic)
@@ -43,7 +59,7 @@ pub(super) fn check(
     let context = Context::new(target, &component, subscription, is_http);
     let context = context
         .map_err(|error| Problem::new("SUBSCRIPTION_INVALID", Kind::Invalid, error.to_string()))?;
-    Ok((component, context))
+    Ok(Checked { component, context, filter })
 }
 
 pub(super) fn refused(error: &SubscribeError) -> Refusal {

@@ -56,6 +56,10 @@ impl Consumer for SlowStart {
     fn record_expired(&self, data: &Bytes) -> bool {
         self.consumer.record_expired(data)
     }
+
+    fn may_receive(&self, topic: &str) -> bool {
+        self.consumer.may_receive(topic)
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use super::{
     subscription::{Key, Kind, Subscription, change_grace, report_left},
     target::DeliveryTarget,
     topic_consumer::TopicConsumer,
+    topic_filter::FilterScope,
 };
 use crate::{Consumer, api::PubsubComponent};
 use outrigger_kernel::{Deadline, World, within};
@@ -65,8 +66,14 @@ pub(super) async fn begin_stream(
         dead_letter_topic: opening.dead_letter_topic.filter(|topic| !topic.is_empty()),
         ..Subscription::new(Kind::Streaming, &component.name, &opening.topic, "/")
     };
-    // The scopes apply to each topic of a pattern, once it is found.
-    if !asked.is_pattern() && !component.can_subscribe(&target.app_id, &opening.topic) {
+    let filter = FilterScope::of(&asked, &component, &target.app_id)
+        .map_err(|error| StreamRefused::Invalid(error.to_string()))?;
+    let is_allowed = match &filter {
+        Some(filter) => !filter.is_empty(),
+        // The scopes apply to each topic of a pattern, once it is found.
+        None => asked.is_pattern() || component.can_subscribe(&target.app_id, &opening.topic),
+    };
+    if !is_allowed {
         let app_id = Arc::clone(&target.app_id);
         let pubsub = Arc::clone(&component.name);
         return Err(StreamRefused::Forbidden { app_id, pubsub, topic: opening.topic });
@@ -82,7 +89,7 @@ pub(super) async fn begin_stream(
         let serving = serve_once_released(guard, topic, target.clone());
         let _task = target.world.spawn("topic stream", Box::pin(serving));
     };
-    let (topic, channel) = streams.enter(target, subscription, component, spawn)?;
+    let (topic, channel) = streams.enter(target, subscription, component, filter, spawn)?;
     let mut opened = topic.opened.subscribe();
     // The sender is in `topic`.
     let opened = opened.wait_for(Option::is_some).await.ok().and_then(|opened| opened.clone());
@@ -117,6 +124,7 @@ async fn serve(guard: TopicGuard, topic: Arc<StreamTopic>, target: DeliveryTarge
         key: key.clone(),
         streams: Arc::clone(&streams),
         target: target.clone(),
+        filter: topic.filter.clone(),
         route: None,
         listeners: Some(Arc::clone(listeners)),
     });

@@ -182,6 +182,16 @@ impl Subscription {
         resources::is_topic_pattern(&self.topic)
     }
 
+    /// Whether it is a pattern that the broker of `component` matches itself.
+    pub(crate) fn is_filter(&self, component: &PubsubComponent) -> bool {
+        component.broker.takes_topic_filters() && self.is_pattern()
+    }
+
+    /// Whether it is a pattern that becomes one subscription for each of its topics.
+    pub(crate) fn is_expanded(&self, component: &PubsubComponent) -> bool {
+        self.is_pattern() && !self.is_filter(component)
+    }
+
     /// Its topic as a pattern. The names are checked as a broker would check them for each topic.
     pub(crate) fn checked_pattern(
         &self,
@@ -198,7 +208,7 @@ impl Subscription {
     pub(crate) fn for_component(&self, component: &PubsubComponent) -> Self {
         let group = match self.consumer_id() {
             Some(named) => named.to_owned(),
-            None if self.is_pattern() => self.default_group(component),
+            None if self.is_expanded(component) => self.default_group(component),
             None => return self.clone(),
         };
 
@@ -214,7 +224,7 @@ impl Subscription {
 
     /// The group that it reads as without a `consumerID`.
     pub(crate) fn default_group(&self, component: &PubsubComponent) -> String {
-        if self.is_pattern() {
+        if self.is_expanded(component) {
             // In the component's group, it would take events away from the subscriptions by name.
             format!("{}--{}", component.consumer_group, self.topic)
         } else {

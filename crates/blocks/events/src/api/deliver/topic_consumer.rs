@@ -2,7 +2,7 @@
 
 use super::{
     listeners::Listeners, open_streams::StreamingSubscriptions, subscription::Key,
-    target::DeliveryTarget,
+    target::DeliveryTarget, topic_filter::FilterScope,
 };
 use crate::{
     api::observed,
@@ -19,6 +19,8 @@ pub(super) struct TopicConsumer {
     pub(super) key: Key,
     pub(super) streams: Arc<StreamingSubscriptions>,
     pub(super) target: DeliveryTarget,
+    /// Set if the topic of `key` is a topic filter.
+    pub(super) filter: Option<Arc<FilterScope>>,
     /// Set for the route's subscription.
     pub(super) route: Option<Arc<dyn Consumer>>,
     /// Set for the subscription of the streams.
@@ -27,11 +29,11 @@ pub(super) struct TopicConsumer {
 
 impl Consumer for TopicConsumer {
     fn deliver(&self, mut batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
-        if self.target.schemas_for(&self.key.topic, &batch).is_none() {
+        if self.filter.is_none() && self.target.schemas_for(&self.key.topic, &batch).is_none() {
             return self.forward(batch);
         }
         Box::pin(async move {
-            let failure = self.target.upcast(&self.key.topic, &mut batch).await;
+            let failure = self.upcast(&mut batch).await;
             deliver_until(batch, failure, |batch| self.forward(batch)).await
         })
     }
@@ -45,9 +47,28 @@ impl Consumer for TopicConsumer {
         observed::undelivered(&self.target.metrics, topic, data, EXPIRED);
         true
     }
+
+    fn may_receive(&self, topic: &str) -> bool {
+        self.filter.as_ref().is_none_or(|filter| filter.contains(topic))
+    }
 }
 
 impl TopicConsumer {
+    /// Upcasts each event by the schemas of its topic, up to the first for which that fails. Returns its index and its verdict.
+    async fn upcast(&self, batch: &mut [Delivery]) -> Option<(usize, Verdict)> {
+        if self.filter.is_none() {
+            return self.target.upcast(&self.key.topic, batch).await;
+        }
+        for (index, delivery) in batch.iter_mut().enumerate() {
+            let topic = Arc::clone(&delivery.topic);
+            let failure = self.target.upcast(&topic, std::slice::from_mut(delivery)).await;
+            if let Some((_, verdict)) = failure {
+                return Some((index, verdict));
+            }
+        }
+        None
+    }
+
     /// For most deliveries this is the route's own future, which spares each poll a layer.
     fn forward(&self, batch: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
         let open = batch

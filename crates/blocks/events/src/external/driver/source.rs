@@ -91,6 +91,7 @@ impl Source for ReaderSource {
                 self.messages.revoke(&item);
             } else if only_for
                 .is_some_and(|group| group != self.broker.group(&self.subscriber.options.group))
+                || self.is_forbidden(&item)
             {
                 self.messages.done(&item);
             } else {
@@ -140,13 +141,13 @@ impl Source for ReaderSource {
         let mut dead_letter = NewMessage { data, content_type, metadata, ..NewMessage::default() };
         let attempts = cause.attempts(item.failed);
         let group = &subscriber.options.group;
-        let provenance =
-            Provenance { cause, reason, topic: &self.topic, group, id: &item.id, attempts };
+        let topic = self.topic_of(&item);
+        let provenance = Provenance { cause, reason, topic: &topic, group, id: &item.id, attempts };
         self.messages.give_up(&item, cause, reason);
 
         let Some(dead_letters) = subscriber.options.dead_letter_topic.clone() else {
             if self.broker.takes_back(cause) {
-                let topic = &*self.topic;
+                let topic = &*topic;
                 tracing::warn!(topic, group, id = &*item.id, reason, "message left to the broker");
             } else {
                 provenance.log_dropped();
@@ -204,6 +205,18 @@ impl ReaderSource {
         item.failure = Some((since, self.list(item, since, state)));
     }
 
+    /// The topic to which `item` was published. It is not that of the subscription if that is a topic filter.
+    fn topic_of(&self, item: &Item) -> Arc<str> {
+        self.broker.topic_of(&item.message).map_or_else(|| Arc::clone(&self.topic), Arc::from)
+    }
+
+    /// Whether a topic filter has read `item` from a topic that the consumer may not have. It must not join a delivery, whose
+    /// failure could make a dead letter of it.
+    fn is_forbidden(&self, item: &Item) -> bool {
+        let topic = self.broker.topic_of(&item.message);
+        topic.is_some_and(|topic| !self.subscriber.consumer.may_receive(topic))
+    }
+
     /// An id by which an app can recognise a repetition. The broker's own recurs in other topics, and in one that is created again.
     fn event_id(&self, Item { id, message, .. }: &Item) -> String {
         let published_at = message.published_at.map_or(0, |at| at.0);
@@ -216,7 +229,7 @@ impl ReaderSource {
         let published_at = message.published_at.unwrap_or_else(|| self.world.wall());
         Delivery {
             id: self.event_id(item),
-            topic: Arc::clone(&self.topic),
+            topic: self.topic_of(item),
             stamp: Stamp::default(),
             data: message.data.clone(),
             content_type: message.content_type.clone(),

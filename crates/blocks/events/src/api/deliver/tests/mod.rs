@@ -14,6 +14,7 @@ mod opening;
 mod patterns;
 mod serving;
 mod streams;
+mod topic_filters;
 mod verdicts;
 
 use super::{
