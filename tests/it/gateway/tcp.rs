@@ -213,6 +213,32 @@ fn connections_follow_weights_and_avoid_a_backend_while_it_is_down() -> Result<(
 }
 
 #[test]
+fn the_share_of_a_missing_service_is_rejected() -> Result<()> {
+    let port = ports::free();
+    let backend = Backend::at(ports::free())?;
+    // As the controller writes it. Both names lead to the backend, so only the annotation can cause a rejection.
+    let resolved = json!({"missing": ["localhost"]}).to_string();
+    let route = json!({
+        "apiVersion": "gateway.networking.k8s.io/v1",
+        "kind": "TCPRoute",
+        "metadata": {"name": "db", "annotations": {"outrigger.dev/resolved": resolved}},
+        "spec": {"rules": [{"backendRefs": [
+            {"name": "127.0.0.1", "port": backend.port, "weight": 1},
+            {"name": "localhost", "port": backend.port, "weight": 3},
+        ]}]},
+    });
+    let routes = format!("{}---\n{route}\n", gateway(&[port]));
+    let node = Start::gateway(ports::free(), &routes).ready()?;
+
+    // A reset may arrive before `connect` has returned.
+    let _clients = [(); 8].map(|()| connect(port));
+    let _accepted = [backend.accept(), backend.accept()];
+    await_metric(&node, "outrigger_gateway_connections", "no_backend", 6);
+    assert!(backend.try_accept().is_none());
+    Ok(())
+}
+
+#[test]
 fn a_server_may_speak_first_and_each_kind_of_end_reaches_the_other_side() -> Result<()> {
     let port = ports::free();
     let backend = Backend::at(ports::free())?;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::gateways::cluster::{OLD_TCP_ROUTE, OLD_TLS_ROUTE, TCP_ROUTE, TLS_ROUTE};
+use std::collections::BTreeSet;
 
 const TCP: &str = "{name: db, port: 5432, protocol: TCP}";
 const TLS: &str =
@@ -74,17 +75,99 @@ async fn each_version_of_a_route_attaches_only_to_listeners_of_its_protocol() {
 }
 
 #[tokio::test]
-async fn a_tls_route_needs_a_host_name_of_its_listener() {
-    let mut scene = scene();
-    scene.tcp_route(TLS_ROUTE, "edge/a", "", "{name: web, port: 80}");
-    for (hostname, expected) in [
-        ("b.a.test", "Accepted"),
-        ("*.test", "Accepted"),
-        ("a.test", "!Accepted:NoMatchingListenerHostname"),
+async fn a_route_attaches_to_all_listeners_that_fit_its_section_and_its_port() {
+    let mut scene = Scene::new();
+    scene.listeners(&[TCP, "{name: cache, port: 6379, protocol: TCP}"]);
+    for (parent, expected, ports) in [
+        ("", "Accepted", &["5432", "6379"][..]),
+        ("port: 5432", "Accepted", &["5432"]),
+        ("sectionName: cache", "Accepted", &["6379"]),
+        ("sectionName: db, port: 5432", "Accepted", &["5432"]),
+        ("sectionName: db, port: 6379", "!Accepted:NoMatchingParent", &[]),
     ] {
-        scene.put(TLS_ROUTE, "edge/a", &format!("spec: {{hostnames: ['{hostname}']}}"));
-        assert_eq!(scene.status_of(TLS_ROUTE, "edge/a"), format!("{expected} ResolvedRefs"));
-        assert_eq!(scene.targets().len(), usize::from(expected == "Accepted"));
+        let status = scene.tcp_route(TCP_ROUTE, "edge/a", parent, "{name: web, port: 80}");
+        assert_eq!(status, format!("{expected} ResolvedRefs"), "{parent}");
+
+        let rules = json!(scene.table().list());
+        let mut served = BTreeSet::new();
+        for rule in items(&rules) {
+            let (address, _name) = text(&rule["listener"]).split_once(' ').unwrap();
+            served.insert(address.rsplit_once(':').unwrap().1);
+        }
+        assert_eq!(Vec::from_iter(served), ports, "{parent}");
+    }
+}
+
+#[tokio::test]
+async fn a_gateway_for_http_or_https_takes_no_such_route() {
+    let secure =
+        "{name: secure, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: site}]}}";
+    for kind in [TCP_ROUTE, TLS_ROUTE] {
+        for listener in [WEB, secure] {
+            let mut scene = Scene::new();
+            scene.listeners(&[listener]);
+            let status = scene.tcp_route(kind, "edge/a", "", "{name: web, port: 80}");
+            assert_eq!(status, "!Accepted:NotAllowedByListeners ResolvedRefs", "{listener}");
+            assert_eq!(scene.listener(0)["attachedRoutes"], 0);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_tls_route_needs_a_host_name_of_its_listener() {
+    let refused = "!Accepted:NoMatchingListenerHostname";
+    for (of_listener, of_route, expected) in [
+        ("*.a.test", "b.a.test", "Accepted"),
+        ("*.a.test", "'*.test'", "Accepted"),
+        ("*.a.test", "'*.b.a.test'", "Accepted"),
+        ("*.a.test", "a.test", refused),
+        ("*.a.test", "www.b.test, '*.b.test'", refused),
+        ("www.a.test", "'*.a.test'", "Accepted"),
+        ("www.a.test", "www.b.test, '*.b.test'", refused),
+    ] {
+        let mut scene = Scene::new();
+        scene.listeners(&[&TLS.replace("*.a.test", of_listener)]);
+        scene.tcp_route(TLS_ROUTE, "edge/a", "", "{name: web, port: 80}");
+        scene.put(TLS_ROUTE, "edge/a", &format!("spec: {{hostnames: [{of_route}]}}"));
+        let status = scene.status_of(TLS_ROUTE, "edge/a");
+        assert_eq!(status, format!("{expected} ResolvedRefs"), "{of_route} at {of_listener}");
+
+        let attached = usize::from(expected == "Accepted");
+        assert_eq!(scene.listener(0)["attachedRoutes"], attached);
+        assert_eq!(scene.targets().len(), attached);
+    }
+}
+
+#[tokio::test]
+async fn a_grant_counts_only_if_all_its_fields_fit() {
+    for kind in [TCP_ROUTE, TLS_ROUTE] {
+        let mut scene = scene();
+        let fitting = json!({
+            "from": [{"group": kind.group, "kind": kind.name, "namespace": "edge"}],
+            "to": [{"group": "", "kind": "Service", "name": "web"}],
+        });
+        scene.tcp_route(kind, "edge/a", "", "{name: web, namespace: shop, port: 80}");
+        // Only the namespace of the backend can grant it.
+        scene.put(GRANT, "edge/web", &format!("spec: {fitting}"));
+
+        for (side, field, value) in [
+            ("from", "group", "other.test"),
+            ("from", "kind", "Gateway"),
+            ("from", "namespace", "other"),
+            ("to", "group", "other.test"),
+            ("to", "kind", "Secret"),
+            ("to", "name", "other"),
+        ] {
+            let mut spec = fitting.clone();
+            spec[side][0][field] = json!(value);
+            scene.put(GRANT, "shop/web", &format!("spec: {spec}"));
+            let status = scene.status_of(kind, "edge/a");
+            assert_eq!(status, "Accepted !ResolvedRefs:RefNotPermitted", "{side}.{field}");
+            assert_eq!(scene.targets(), [MISSING]);
+        }
+
+        scene.put(GRANT, "shop/web", &format!("spec: {fitting}"));
+        assert_eq!(scene.targets(), ["10.0.0.2:80"]);
     }
 }
 
