@@ -84,6 +84,7 @@ fn a_scheduled_backup_restores_a_store_that_has_lost_all_volumes() -> Result<()>
     save(&orders_pod(&release)?, "order-1", "paid-before-the-loss")?;
     wait_for_backup(&release, "/backups/first", "paid-before-the-loss")?;
 
+    // Helm's default way to wait takes an object that it has not seen yet for deleted, stops early, and may then fail.
     let namespace = release.namespace;
     helm(&[
         "uninstall",
@@ -91,7 +92,7 @@ fn a_scheduled_backup_restores_a_store_that_has_lost_all_volumes() -> Result<()>
         "--namespace",
         &namespace.name,
         "--cascade=foreground",
-        "--wait",
+        "--wait=legacy",
     ])?;
     namespace.kubectl(&["delete", "pvc", "--selector", STORE_PODS])?;
 
