@@ -25,6 +25,8 @@ pub struct Space {
     world: Arc<dyn World>,
     durability: Durability,
     availability: Arc<Availability>,
+    /// Whether its commits may go to another store than the one that `availability` describes.
+    is_spanning: bool,
 }
 
 /// How often a transaction is retried because the store could not be read.
@@ -72,7 +74,8 @@ impl Space {
     /// A space over `engine`, timed by `world`, whose commits are on disk when they return.
     #[must_use]
     pub fn new(engine: Arc<dyn KeySpace>, world: Arc<dyn World>) -> Self {
-        Self { engine, world, durability: Durability::Flush, availability: Arc::default() }
+        let availability = Arc::default();
+        Self { engine, world, durability: Durability::Flush, availability, is_spanning: false }
     }
 
     /// The same space with `durability` for all commits. This makes a store relaxed without a change to its code.
@@ -86,6 +89,13 @@ impl Space {
     pub fn through(&self, view: Arc<dyn KeySpace>) -> Self {
         self.availability.whole.get_or_init(|| Arc::clone(&self.engine));
         Self { engine: view, ..self.clone() }
+    }
+
+    /// Like [`Space::through`], for a view that keeps some rows in other stores. Their outages must not count as those of this store,
+    /// so the view [submits](Space::submit) each commit to the space that it is for.
+    #[must_use]
+    pub fn spanning(&self, view: Arc<dyn KeySpace>) -> Self {
+        Self { is_spanning: true, ..self.through(view) }
     }
 
     /// Whether a key means the same row in `other`, so that one commit can serve both.
@@ -166,9 +176,21 @@ impl Space {
 
     async fn commit(&self, mut transaction: Transaction) -> Result<Committed, CommitError> {
         crate::accepted::mark(&mut transaction);
-        self.availability.expect_answer(&*self.world);
+        self.submit(transaction).await
+    }
+
+    /// Commits a transaction as it is, and notes whether the store has answered.
+    ///
+    /// # Errors
+    /// As [`KeySpace::commit`].
+    pub async fn submit(&self, transaction: Transaction) -> Result<Committed, CommitError> {
+        if !self.is_spanning {
+            self.availability.expect_answer(&*self.world);
+        }
         let result = self.engine.commit(transaction).await;
-        self.availability.observe(&result);
+        if !self.is_spanning {
+            self.availability.observe(&result);
+        }
         result
     }
 

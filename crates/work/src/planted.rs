@@ -77,6 +77,12 @@ pub enum Bug {
     ForgetActivations,
     /// The new owner of a slot does not wait for the turns that go on at the former.
     IgnoreActorClaims,
+    /// A message between partitions of workflows is applied although it has arrived before.
+    ApplyParcelsTwice,
+    /// A commit to a partition of workflows does not depend on the guard of its store.
+    CommitWithoutGuard,
+    /// Partitions of workflows change their store without being frozen for the last changes.
+    SwitchWithoutFreeze,
 }
 
 #[cfg(feature = "planted")]
