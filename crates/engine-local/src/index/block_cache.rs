@@ -19,6 +19,8 @@ use std::sync::{
 pub(super) struct BlockCache {
     /// The runs that scans have read since the last reset, not counting one per scan.
     scanned: AtomicU64,
+    /// The same for the runs in which they began with a block that was not cached. It has a reset of its own.
+    missed: AtomicU64,
     slots: Box<[Slot]>,
     probation: Box<[ArcSwapOption<CachedBlock>]>,
 }
@@ -53,6 +55,7 @@ impl BlockCache {
         let slots = limit / BLOCKS_SHARE / BLOCK_BYTES;
         Arc::new(Self {
             scanned: AtomicU64::new(0),
+            missed: AtomicU64::new(0),
             slots: (0..slots).map(|_| Slot::default()).collect(),
             probation: (0..slots / PROBATION_SHARE).map(|_| ArcSwapOption::empty()).collect(),
         })
@@ -82,9 +85,12 @@ impl BlockCache {
         }
     }
 
-    /// Records that a scan reads `runs` runs.
-    pub(super) fn note_scan(&self, runs: usize) {
+    /// Records that a scan reads `runs` runs, and has missed the cache in `runs_missed` of them.
+    pub(super) fn note_scan(&self, runs: usize, runs_missed: usize) {
         self.scanned.fetch_add(runs.saturating_sub(1) as u64, Ordering::Relaxed);
+        if runs_missed > 1 {
+            self.missed.fetch_add(runs_missed as u64 - 1, Ordering::Relaxed);
+        }
     }
 
     /// The number of run reads that scans would have saved if all runs were merged.
@@ -94,6 +100,15 @@ impl BlockCache {
 
     pub(super) fn forget_scans(&self) {
         self.scanned.store(0, Ordering::Relaxed);
+    }
+
+    /// The number of reads from files that scans would have saved if all runs were merged.
+    pub(super) fn missed(&self) -> u64 {
+        self.missed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn forget_misses(&self) {
+        self.missed.store(0, Ordering::Relaxed);
     }
 }
 

@@ -6,6 +6,10 @@
 //! above the base are *drained* into it. So the disk holds less than twice the live data, and rows that are never
 //! replaced are not rewritten again and again.
 //!
+//! Folds leave several large runs, and a short scan at a random key reads a block of each. So those runs are also drained
+//! once scans have read as much in their files as the drain would write. A queue is scanned at the same keys again and
+//! again, where the blocks are cached, and causes no drain.
+//!
 //! Merges refer to separated values and do not copy them. When much of the value files is dead, the tables that refer
 //! to the file with the most dead bytes are rewritten with that file's live values (*gathered*: garbage collection of
 //! values), and the file is removed.
@@ -61,9 +65,18 @@ impl Index {
         })
     }
 
-    /// Whether scans can make a fold worthwhile, although nothing is written.
+    /// Whether scans can make a fold or a drain worthwhile, although nothing is written.
     pub(crate) fn has_many_runs(&self) -> bool {
-        self.view().runs().len() > FOLD_MAX + 1
+        let view = self.view();
+        view.runs().len() > FOLD_MAX + 1 || self.may_drain_for_scans(view.runs())
+    }
+
+    /// Whether enough lies above the base that scans may have it drained. The base then grows by half or more, so however much is
+    /// scanned, a growing store is not rewritten again and again.
+    fn may_drain_for_scans(&self, runs: &[Run]) -> bool {
+        let Some((base, above)) = runs.split_last() else { return false };
+        let above_bytes: u64 = above.iter().map(Run::bytes).sum();
+        above.len() >= FOLD_MIN && above_bytes >= self.sizes.step_bytes.max(base.bytes() / 2)
     }
 
     pub(super) fn step(
@@ -98,6 +111,7 @@ impl Index {
                     self.eraser.note_drain(state);
                 }
                 self.drain(state, step_bytes_max, pace)?;
+                self.block_cache.forget_misses();
                 // The next call removes the files that are no longer read by then.
                 Ok(true)
             }
@@ -112,6 +126,12 @@ impl Index {
         }
         if let Some(compaction) = self.eraser.next_compaction(state) {
             return Some(compaction);
+        }
+
+        let missed_bytes = self.block_cache.missed() * self.sizes.block_bytes as u64;
+        let all_bytes: u64 = state.runs.iter().map(Run::bytes).sum();
+        if missed_bytes >= all_bytes && self.may_drain_for_scans(&state.runs) {
+            return Some(Compaction::Drain);
         }
 
         let Space { live, hidden, unused } = state.space();

@@ -61,6 +61,11 @@ impl<'a> MergedRows<'a> {
         Ok(merged)
     }
 
+    /// In how many runs it has looked for a block that the cache did not have.
+    pub(super) fn runs_missed(&self) -> usize {
+        self.cursors.iter().filter(|cursor| cursor.has_missed_cache()).count()
+    }
+
     /// The next visible row: its key and payload.
     pub(super) fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         while let Some(Entry { key, item }) = self.next_cell()? {

@@ -103,6 +103,7 @@ pub(super) struct Cursor<'a> {
     /// The approximate read-ahead size; 0 reads one block at a time.
     ahead_bytes: usize,
     blocks_loaded: usize,
+    has_missed_cache: bool,
     read_ahead: Option<ReadAhead>,
 }
 
@@ -123,6 +124,7 @@ impl<'a> Cursor<'a> {
             current: None,
             ahead_bytes: 0,
             blocks_loaded: 0,
+            has_missed_cache: false,
             read_ahead: None,
         }
     }
@@ -140,6 +142,11 @@ impl<'a> Cursor<'a> {
     /// Takes the current cell; the cursor must be moved next.
     pub(super) fn take(&mut self) -> Option<Entry> {
         self.current.take()
+    }
+
+    /// Whether it has looked for a block that the cache did not have.
+    pub(super) fn has_missed_cache(&self) -> bool {
+        self.has_missed_cache
     }
 
     /// The current table.
@@ -295,7 +302,12 @@ impl<'a> Cursor<'a> {
             self.blocks_loaded += 1;
             self.block = Some(match self.ahead_bytes {
                 0 if self.blocks_loaded <= CACHED_BLOCKS_MAX => {
-                    table.block(&meta, self.block_at)?
+                    if let Some(block) = table.cached_block(&meta, self.block_at) {
+                        block
+                    } else {
+                        self.has_missed_cache = true;
+                        table.read_block(&meta, self.block_at)?
+                    }
                 }
                 bytes => table.block_ahead(&meta, self.block_at, bytes, &mut self.read_ahead)?,
             });

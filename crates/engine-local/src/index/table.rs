@@ -258,10 +258,18 @@ impl Table {
 
     /// The block `index`.
     pub(super) fn block(&self, meta: &TableMeta, index: usize) -> Result<Block, ReadError> {
+        self.cached_block(meta, index).map_or_else(|| self.read_block(meta, index), Ok)
+    }
+
+    /// The block `index`, if the cache has it.
+    pub(super) fn cached_block(&self, meta: &TableMeta, index: usize) -> Option<Block> {
+        let (section, _) = meta.block_entry(index)?;
+        self.block_cache.block(self.info.id, section.at)
+    }
+
+    /// Reads the block `index` from the file, and offers it to the cache.
+    pub(super) fn read_block(&self, meta: &TableMeta, index: usize) -> Result<Block, ReadError> {
         let (section, _) = meta.block_entry(index).ok_or_else(|| self.damaged(self.info.map.at))?;
-        if let Some(block) = self.block_cache.block(self.info.id, section.at) {
-            return Ok(block);
-        }
         let block = Block::new(self.section(&*meta.file, section)?)?;
         self.block_cache.keep(self.info.id, section.at, &block);
         Ok(block)

@@ -4,6 +4,7 @@ mod crashes;
 mod damage;
 mod figures;
 mod model;
+mod scans;
 mod space;
 mod values;
 

@@ -111,10 +111,11 @@ enum ScanState<'a> {
 impl Rows<'_> {
     fn read(&mut self) -> Result<Option<(Bytes, Value)>, ReadError> {
         if let ScanState::New { start, end, direction } = &mut self.state {
-            self.view.block_cache.note_scan(self.view.runs.len());
             let start = std::mem::take(start);
             let end = std::mem::take(end);
-            self.state = ScanState::Open(MergedRows::new(&self.view.runs, start, end, *direction)?);
+            let merged = MergedRows::new(&self.view.runs, start, end, *direction)?;
+            self.view.block_cache.note_scan(self.view.runs.len(), merged.runs_missed());
+            self.state = ScanState::Open(merged);
         }
 
         let ScanState::Open(merged) = &mut self.state else { return Ok(None) };
