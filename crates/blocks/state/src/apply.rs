@@ -9,6 +9,7 @@ use crate::{
     change::{Change, Concurrency, Set, Ttl},
     error::ApplyError,
     etag,
+    index::Conflicts,
     limits::OPERATIONS_MAX,
     store::Store,
     tables::Entry,
@@ -163,7 +164,9 @@ impl Store {
         indexed_prefixes: &[String],
         deadline: Deadline,
     ) -> Result<Committed, ApplyError> {
+        let conflicts = &Conflicts::default();
         let body = |tx: Tx| async move {
+            conflicts.begin_attempt();
             guard.check(&tx).await?;
             for fence in fences {
                 if !fence.holds(&tx).await? {
@@ -178,7 +181,7 @@ impl Store {
                 tx.write(write.clone());
             }
             for prefix in indexed_prefixes {
-                self.update_indexes(&tx, prefix, &plan.writes).await?;
+                self.update_indexes(&tx, prefix, &plan.writes, conflicts).await?;
             }
             Ok(())
         };

@@ -14,7 +14,7 @@
 //! | `0x0109` | app, cache, store | [`CacheQueue`]: the name under which its writes are in `0x0104` to `0x0107` |
 //! | `0x010a` | app, component, place or nothing | [`Destination`]: where the events of that outbox go |
 //! | `0x010b` | app | [`History`]: the queues that its runtimes have left, and the defaults that they have replaced |
-//! | `0x010c` | region, key prefix | [`IndexDefinitions`]: the indexes that every write of those keys maintains |
+//! | `0x010c` | region, key prefix | [`IndexDefinitions`]: the indexes that every write of those keys maintains, and the contended keys |
 //! | `0x010d` | region, key prefix | [`IndexBuilds`]: how far each is built, and which apps want it |
 //! | `0x010e` | region, key prefix, index, term, key without the prefix | [`IndexRow`]; expires with its entry |
 //!
@@ -160,6 +160,15 @@ pub(crate) struct Mark {
 pub(crate) struct IndexDefinitions {
     #[prost(string, repeated, tag = "1")]
     pub(crate) names: Vec<String>,
+    /// The keys, without the prefix, that are written so often that their rows are unordered for now.
+    #[prost(string, repeated, tag = "2")]
+    pub(crate) contended_keys: Vec<String>,
+}
+
+impl IndexDefinitions {
+    pub(crate) fn is_contended(&self, key: &str) -> bool {
+        self.contended_keys.iter().any(|contended| contended == key)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

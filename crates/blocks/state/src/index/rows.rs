@@ -6,10 +6,11 @@ use crate::{
     encryption::Encryption,
     indexed::Index,
     store::Store,
-    tables::{Entry, INDEX_ROWS, IndexRow},
+    tables::{Entry, INDEX_ROWS, IndexDefinitions, IndexRow},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{KeyPart, KeyRange, Record};
+use outrigger_kernel::Wall;
+use outrigger_keyspace::{KeyPart, KeyRange, Record, Write};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// How many entries are fetched at once, so that large values are not all in memory.
@@ -29,6 +30,16 @@ pub(super) struct Row {
     pub(super) value: Bytes,
 }
 
+impl Row {
+    pub(super) fn put(self, expires_at: Option<Wall>) -> Write {
+        Write::Put { key: self.key, value: self.value, expires_at }
+    }
+
+    pub(super) fn delete(self) -> Write {
+        Write::Delete { key: self.key }
+    }
+}
+
 impl Rows {
     pub(super) fn new(store: &Store, prefix: &str, index: Index) -> Self {
         let (region, owned_prefix) = store.index_key(prefix);
@@ -40,24 +51,45 @@ impl Rows {
         KeyRange::prefix(self.start.clone())
     }
 
-    /// The row of the entry with the stored `value`, whose `key` is given without the prefix.
+    /// The row that the entry with the stored `value` has under these `definitions`. Its `key` is given without the prefix.
+    pub(super) fn current_row(
+        &self,
+        definitions: &IndexDefinitions,
+        key: &str,
+        value: &Bytes,
+    ) -> Row {
+        if definitions.is_contended(key) { self.unordered_row(key) } else { self.row(key, value) }
+    }
+
+    /// Its row while its key is not contended.
     pub(super) fn row(&self, key: &str, value: &Bytes) -> Row {
-        if self.prefix_bytes + key.len() > Index::KEY_BYTES_MAX {
-            let hash = format!("{:032x}", xxh3_128(key.as_bytes()));
-            let value = IndexRow { long_key: Some(key.to_owned()) }.encode_record();
-            return Row { key: self.stored_key(Index::UNORDERED.to_vec(), &hash), value };
+        if self.is_long(key) {
+            return self.unordered_row(key);
         }
         // A damaged entry counts as null, so that it can still be overwritten, and stops no build.
         let Entry { data, content_type, .. } =
             Entry::from_stored(value.clone()).unwrap_or_default();
         // Another runtime may have a key already. A query without it must fail on such an entry as a scan does, and not leave it out.
-        let is_encrypted = Encryption::default().is_encrypted(&data, Some(&content_type));
-        let term = if is_encrypted {
-            Index::UNORDERED.to_vec()
-        } else {
-            Term::of(&self.index, &data).bytes
-        };
+        if Encryption::default().is_encrypted(&data, Some(&content_type)) {
+            return self.unordered_row(key);
+        }
+        let term = Term::of(&self.index, &data).bytes;
         Row { key: self.stored_key(term, key), value: Bytes::new() }
+    }
+
+    /// The row of `key` among those that every query examines. It does not depend on the value.
+    pub(super) fn unordered_row(&self, key: &str) -> Row {
+        let term = Index::UNORDERED.to_vec();
+        if self.is_long(key) {
+            let hash = format!("{:032x}", xxh3_128(key.as_bytes()));
+            let value = IndexRow { long_key: Some(key.to_owned()) }.encode_record();
+            return Row { key: self.stored_key(term, &hash), value };
+        }
+        Row { key: self.stored_key(term, key), value: Bytes::new() }
+    }
+
+    fn is_long(&self, key: &str) -> bool {
+        self.prefix_bytes + key.len() > Index::KEY_BYTES_MAX
     }
 
     /// The same as `INDEX_ROWS.key`, without a copy of each part.

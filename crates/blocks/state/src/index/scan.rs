@@ -6,7 +6,7 @@ use crate::{
     indexed::{Index, IndexPage, IndexPosition, IndexScan, IndexView},
     item::Listed,
     store::Store,
-    tables::{INDEX_BUILDS, INDEX_ROWS, IndexPhase, Tail},
+    tables::{INDEX_BUILDS, INDEX_DEFINITIONS, INDEX_ROWS, IndexDefinitions, IndexPhase, Tail},
 };
 use outrigger_coordination::Registry;
 use outrigger_kernel::BoxFuture;
@@ -18,6 +18,7 @@ struct View {
     snapshot: Arc<dyn Snapshot>,
     prefix: String,
     rows: Rows,
+    definitions: IndexDefinitions,
 }
 
 pub(super) async fn open(
@@ -26,11 +27,13 @@ pub(super) async fn open(
     index: &Index,
 ) -> Result<Option<Box<dyn IndexView>>, GetError> {
     let snapshot = store.space().snapshot(Level::Linearizable).await?;
-    if !is_complete(store, &*snapshot, prefix, index).await? {
+    let Some(definitions) = definitions_if_complete(store, &*snapshot, prefix, index).await? else {
         return Ok(None);
-    }
+    };
     let rows = Rows::new(store, prefix, index.clone());
-    Ok(Some(Box::new(View { store: store.clone(), snapshot, prefix: prefix.to_owned(), rows })))
+    let view =
+        View { store: store.clone(), snapshot, prefix: prefix.to_owned(), rows, definitions };
+    Ok(Some(Box::new(view)))
 }
 
 impl IndexView for View {
@@ -44,7 +47,7 @@ impl IndexView for View {
 }
 
 async fn page(view: &View, scan: &IndexScan) -> Result<IndexPage, GetError> {
-    let View { store, snapshot, prefix, rows } = view;
+    let View { store, snapshot, prefix, rows, definitions } = view;
     let after = rows.stored_key(
         scan.after.term.clone(),
         scan.after.key.strip_prefix(prefix.as_str()).unwrap_or_default(),
@@ -75,9 +78,12 @@ async fn page(view: &View, scan: &IndexScan) -> Result<IndexPage, GetError> {
         for ((row_key, term, key), value) in listed.into_iter().zip(values) {
             let Some(value) = value else { continue };
             bytes += value.bytes.len();
-            // A command of an earlier release can leave a row behind. Its entry would end a page too far on, and others be skipped.
-            let is_current = rows.row(&key[prefix.len()..], &value.bytes).key == *row_key;
-            if is_current && let Some(item) = store.item(value)? {
+            // A key that has become contended, or a command of an earlier release, can leave a row behind. Its entry would be found
+            // twice, or end a page too far on.
+            let current = rows.current_row(definitions, &key[prefix.len()..], &value.bytes);
+            if current.key == *row_key
+                && let Some(item) = store.item(value)?
+            {
                 page.entries.push((term.to_vec(), Listed { key, item }));
             }
         }
@@ -89,20 +95,24 @@ async fn page(view: &View, scan: &IndexScan) -> Result<IndexPage, GetError> {
     Ok(page)
 }
 
-/// Whether the build has ended, and no runtime of an earlier release has started since it began.
-async fn is_complete(
+/// The definitions, if the build of `index` has ended, and no runtime of an earlier release has started since it began.
+async fn definitions_if_complete(
     store: &Store,
     snapshot: &dyn Snapshot,
     prefix: &str,
     index: &Index,
-) -> Result<bool, StoreFault> {
-    let Some(stored) = snapshot.get(&INDEX_BUILDS.key(&store.index_key(prefix))).await? else {
-        return Ok(false);
-    };
-    match INDEX_BUILDS.decode(stored.bytes)?.by_name.get(index.name()) {
-        Some(build) if build.phase() == IndexPhase::Ready => {
-            Ok(build.upgraded_since == Registry::upgraded_since(snapshot).await?)
-        }
-        _ => Ok(false),
+) -> Result<Option<IndexDefinitions>, StoreFault> {
+    let key = store.index_key(prefix);
+    let keys = [INDEX_BUILDS.key(&key), INDEX_DEFINITIONS.key(&key)];
+    let values = snapshot.get_many(&keys).await?;
+    let [Some(builds), Some(definitions)] = values.as_slice() else { return Ok(None) };
+
+    let builds = INDEX_BUILDS.decode(builds.bytes.clone())?;
+    let Some(build) = builds.by_name.get(index.name()) else { return Ok(None) };
+    if build.phase() != IndexPhase::Ready
+        || build.upgraded_since != Registry::upgraded_since(snapshot).await?
+    {
+        return Ok(None);
     }
+    Ok(Some(INDEX_DEFINITIONS.decode(definitions.bytes.clone())?))
 }

@@ -1,5 +1,7 @@
 //! Terms, plans and the indexes of the embedded store, over the memory engine and a simulated world.
 
+mod contended;
+
 use super::{Cursor, Plan, RangeReader, rows::Rows, term::Term};
 use crate::{
     Change, Declaration, Delete, Index, IndexPosition, IndexScan, IndexStatus, IndexView, Indexed,
@@ -135,7 +137,7 @@ async fn indexed_keys(store: &Store, declared: &Declaration) -> Option<Vec<Strin
 async fn keys_in(view: &mut dyn IndexView) -> Vec<String> {
     let scan = IndexScan {
         after: IndexPosition::default(),
-        before: Index::UNORDERED.to_vec(),
+        before: [Index::UNORDERED, &[0]].concat(),
         is_backward: false,
         limit: 100,
     };
@@ -420,6 +422,9 @@ async fn many_writers_of_one_key_all_succeed_during_a_build() {
     }
     build(&store, &declared).await;
     writers.join_all().await;
+    // The key has become quiet.
+    world.jump_wall(2_000);
+    step(&store, &declared).await;
     assert_rows_match(&store, &declared).await;
 }
 

@@ -1,6 +1,9 @@
 //! Changes the rows of the indexes in the commit that changes their entries.
 
-use super::rows::{ENTRIES_PER_FETCH, Rows};
+use super::{
+    contention::{self, Conflicts},
+    rows::{ENTRIES_PER_FETCH, Rows},
+};
 use crate::{error::ApplyError, indexed::Index, store::Store, tables::INDEX_DEFINITIONS};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
@@ -31,6 +34,7 @@ impl Store {
         tx: &Tx,
         prefix: &str,
         writes: &[Write],
+        conflicts: &Conflicts,
     ) -> Result<(), TransactError<ApplyError>> {
         // Of several writes of one key, the last counts.
         let mut by_key = BTreeMap::new();
@@ -39,6 +43,7 @@ impl Store {
         }
         let outcomes: Vec<_> = by_key.into_values().collect();
 
+        let mut newly_contended = Vec::new();
         for chunk in outcomes.chunks(ENTRIES_PER_FETCH) {
             // The definitions are fetched with the entries, which saves a round trip to the process that holds the store.
             let definitions_key = INDEX_DEFINITIONS.key(&self.index_key(prefix));
@@ -47,13 +52,31 @@ impl Store {
             let mut values = tx.snapshot().get_many(&keys).await?;
             tx.depend_on(definitions_key);
             let Some(definitions) = values.pop().flatten() else { return Ok(()) };
+            let definitions = INDEX_DEFINITIONS.decode(definitions.bytes)?;
 
-            for name in INDEX_DEFINITIONS.decode(definitions.bytes)?.names {
-                let rows = Rows::new(self, prefix, Index::named(name));
+            for name in &definitions.names {
+                let rows = Rows::new(self, prefix, Index::named(name.clone()));
                 for (outcome, before) in chunk.iter().zip(&values) {
-                    update_row(tx, &rows, outcome, before.as_ref());
+                    if definitions.is_contended(outcome.key) {
+                        update_contended_row(tx, &rows, outcome, before.as_ref());
+                    } else {
+                        update_row(tx, &rows, outcome, before.as_ref());
+                    }
                 }
             }
+
+            for (outcome, before) in chunk.iter().zip(&values) {
+                if conflicts.keeps_changing(outcome.stored_key, before.as_ref())
+                    && contention::can_list(&definitions, outcome.key)
+                {
+                    newly_contended.push(outcome.key.to_owned());
+                }
+            }
+        }
+
+        if !newly_contended.is_empty() {
+            // That changes the definitions, so `tx` runs once more. Boxed, since it is rare and its future is large.
+            Box::pin(contention::list(self, prefix, &newly_contended)).await;
         }
         Ok(())
     }
@@ -77,7 +100,7 @@ fn update_row(tx: &Tx, rows: &Rows, outcome: &Outcome<'_>, before: Option<&Value
         let old_row = rows.row(outcome.key, &before.bytes);
         tx.depend_on(old_row.key.clone());
         if new_row.as_ref() != Some(&old_row) {
-            tx.write(Write::Delete { key: old_row.key });
+            tx.write(old_row.delete());
         } else if before.expires_at == outcome.expires_at {
             return;
         }
@@ -86,6 +109,17 @@ fn update_row(tx: &Tx, rows: &Rows, outcome: &Outcome<'_>, before: Option<&Value
     }
 
     if let Some(row) = new_row {
-        tx.write(Write::Put { key: row.key, value: row.value, expires_at: outcome.expires_at });
+        tx.write(row.put(outcome.expires_at));
     }
+}
+
+/// The same for a contended key. It depends on nothing, so `before` may be outdated by the commit.
+fn update_contended_row(tx: &Tx, rows: &Rows, outcome: &Outcome<'_>, before: Option<&Value>) {
+    // The first write after the key was listed has seen the last value that got an ordered row. Later ones delete nothing here.
+    if let Some(before) = before {
+        tx.write(rows.row(outcome.key, &before.bytes).delete());
+    }
+
+    let row = rows.unordered_row(outcome.key);
+    tx.write(if outcome.value.is_some() { row.put(outcome.expires_at) } else { row.delete() });
 }

@@ -1,6 +1,6 @@
 //! Defines, builds and drops the indexes of the embedded store. Each step is one commit, so any runtime can take the next.
 
-use super::rows::Rows;
+use super::{contention, rows::Rows};
 use crate::{
     indexed::{Declaration, Index, IndexStatus, Upkeep},
     indexed_prefixes::{BUILD_DELAY, Lease},
@@ -33,6 +33,11 @@ pub(super) async fn step(store: &Store, declared: &Declaration) -> Result<Upkeep
     let stepping =
         space.transact(deadline, |tx| Step { store, declared, tx, now: space.now() }.take());
     let (upkeep, _) = stepping.await.map_err(TransactError::into_error)?;
+
+    // A key that stays listed does no harm, so this must not hold up a build. The next step tries again.
+    if let Err(fault) = contention::release_quiet(store, &declared.prefix).await {
+        tracing::debug!(%fault, "the quiet keys of an indexed store cannot be put in order now");
+    }
     Ok(upkeep)
 }
 
@@ -53,7 +58,7 @@ impl Step<'_> {
 
         let upkeep = if !builds.by_name.keys().eq(stored.by_name.keys()) {
             // The wait of a new index counts from the next step, when this commit is certainly there.
-            self.redefine(&stored, &builds);
+            self.redefine(&stored, &builds).await?;
             let statuses =
                 self.declared.indexes.iter().map(|index| status(&builds.by_name[index.name()]));
             Upkeep { statuses: statuses.collect(), pause: Some(Duration::ZERO) }
@@ -95,7 +100,7 @@ impl Step<'_> {
     }
 
     /// Tells the writers which indexes there are now, and deletes the rows of the others.
-    fn redefine(&self, before: &IndexBuilds, after: &IndexBuilds) {
+    async fn redefine(&self, before: &IndexBuilds, after: &IndexBuilds) -> Result<(), StepError> {
         for name in before.by_name.keys().filter(|name| !after.by_name.contains_key(*name)) {
             self.tx.making_room();
             self.tx
@@ -107,8 +112,16 @@ impl Step<'_> {
         if names.is_empty() {
             self.tx.delete(&INDEX_DEFINITIONS, &key);
         } else {
-            self.tx.put(&INDEX_DEFINITIONS, &key, &IndexDefinitions { names }, None);
+            let definitions = IndexDefinitions { names, ..self.definitions().await? };
+            self.tx.put(&INDEX_DEFINITIONS, &key, &definitions, None);
         }
+        Ok(())
+    }
+
+    async fn definitions(&self) -> Result<IndexDefinitions, StepError> {
+        let key = self.store.index_key(&self.declared.prefix);
+        let stored = self.tx.get(&INDEX_DEFINITIONS, &key).await?;
+        Ok(stored.map(|(definitions, _)| definitions).unwrap_or_default())
     }
 
     async fn advance_all(&self, builds: &mut IndexBuilds) -> Result<Upkeep, StepError> {
@@ -182,10 +195,12 @@ impl Step<'_> {
         let page = self.tx.snapshot().scan(&range, BATCH_ENTRIES, Direction::Forward).await?;
 
         let rows = self.rows(index.clone());
+        let definitions = self.definitions().await?;
         let mut wanted = Vec::new();
         for entry in &page.entries {
             if let Some(key) = self.store.indexed_key(prefix, &entry.key) {
-                wanted.push((rows.row(key, &entry.value.bytes), entry.value.expires_at));
+                let row = rows.current_row(&definitions, key, &entry.value.bytes);
+                wanted.push((row, entry.value.expires_at));
             }
         }
         build.entries += wanted.len() as u64;
@@ -196,7 +211,7 @@ impl Step<'_> {
         for ((row, expires_at), present) in wanted.into_iter().zip(present) {
             if present.is_none() {
                 self.tx.depend_on(row.key.clone());
-                self.tx.write(Write::Put { key: row.key, value: row.value, expires_at });
+                self.tx.write(row.put(expires_at));
             }
         }
 
