@@ -7,8 +7,9 @@ use crate::load::Sample;
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use outrigger_engine_local::{EngineStats, Local, Options};
-use outrigger_kernel::TokioWorld;
-use outrigger_keyspace::{KeySpace, Transaction, Write};
+use outrigger_kernel::{Deadline, TokioWorld, World};
+use outrigger_keyspace::{KeySpace, Space, Transaction, Write};
+use outrigger_state::{Change, Set};
 use std::{
     fs,
     path::Path,
@@ -105,6 +106,33 @@ impl Store {
             Ok(())
         })
     }
+}
+
+/// Saves `count` entries in the state store `name` of the data folder `folder`, and waits until that is at rest. `entry` makes each
+/// from its number.
+pub(crate) fn fill_state(
+    folder: &Path,
+    name: &str,
+    count: u64,
+    entry: impl Fn(&dyn World, u64) -> Set + Send + 'static,
+) -> Result<()> {
+    const BATCH: u64 = 2_000;
+    let store = Store::open(folder)?;
+    let world = Arc::clone(&store.world) as Arc<dyn World>;
+    let space = Space::new(Arc::clone(&store.engine) as _, Arc::clone(&world));
+    let state = outrigger_state::Store::new(space, name);
+    store.run(async move {
+        for first in (0..count).step_by(BATCH as usize) {
+            let mut changes = Vec::new();
+            for number in first..count.min(first + BATCH) {
+                changes.push(Change::Set(entry(&*world, number)));
+            }
+            state.apply(changes, Deadline::after(&*world, Duration::from_secs(60))).await?;
+        }
+        Ok(())
+    })?;
+    store.settled(Duration::from_secs(120));
+    store.close()
 }
 
 /// A running task.

@@ -4,14 +4,12 @@ use crate::{
     load::LoadTarget,
     process::{Folder, Server, outrigger, part},
     report::{Figure, median, rate},
-    store::{Store, runtime},
+    store::{fill_state, runtime},
     wire::{Protocol, Wire, request},
 };
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use outrigger_kernel::{Deadline, World};
-use outrigger_keyspace::Space;
-use outrigger_state::{Change, Set};
+use outrigger_state::Set;
 use outrigger_tests::{
     components::component,
     http,
@@ -20,7 +18,6 @@ use outrigger_tests::{
 use std::{
     io::{Read, Write},
     net::TcpStream,
-    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -223,24 +220,9 @@ fn herd(server: &Server, redis: &Redis) -> Result<Figure> {
 
 /// Stores `count` keys of the app `shop`, in random order.
 fn fill(home: &Folder, count: u64) -> Result<()> {
-    let store = Store::open(&home.path().join("data"))?;
-    let world = Arc::clone(&store.world) as Arc<dyn World>;
-    let state = outrigger_state::Store::new(
-        Space::new(Arc::clone(&store.engine) as _, Arc::clone(&world)),
-        "statestore",
-    );
-    store.run(async move {
-        for _ in 0..count.div_ceil(2_000) {
-            let changes = (0..2_000)
-                .map(|_| Change::Set(Set::new(format!("shop||{:016x}", world.random()), DATA)));
-            state
-                .apply(changes.collect(), Deadline::after(&*world, Duration::from_secs(60)))
-                .await?;
-        }
-        Ok(())
-    })?;
-    store.settled(Duration::from_secs(120));
-    store.close()
+    fill_state(&home.path().join("data"), "statestore", count, |world, _| {
+        Set::new(format!("shop||{:016x}", world.random()), DATA)
+    })
 }
 
 pub(crate) fn listing() -> Result<Vec<Figure>> {

@@ -4,22 +4,19 @@ use super::data::{CLIENTS, compared, load};
 use crate::{
     process::{Folder, Server, outrigger, part},
     report::Figure,
-    store::Store,
+    store::fill_state,
     wire::request,
 };
 use anyhow::{Result, ensure};
-use outrigger_kernel::{Deadline, World};
-use outrigger_keyspace::Space;
-use outrigger_state::{Change, Set};
+use outrigger_state::Set;
 use outrigger_tests::{components::component, http, servers::Postgres, wait::poll};
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 const QUERY: &str = "/v1.0-alpha1/state/orders/query";
 const SMALL: u64 = 10_000;
 const LARGE: u64 = 10_000_000;
 /// Each customer has so many orders in both stores, so that a query has the same results to return.
 const ORDERS_PER_CUSTOMER: u64 = 20;
-const BATCH: u64 = 2_000;
 const BUILD_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Half of the writes replace one of so many keys of their client.
 const REPLACED_KEYS: usize = 100;
@@ -115,7 +112,9 @@ fn start(home: &Folder, postgres: Option<&Postgres>, count: u64, indexes: &str) 
             &[("connectionString", &url), ("indexes", indexes)],
         )
     } else {
-        fill(home, count, customers)?;
+        fill_state(&home.path().join("data"), "orders", count, move |_, number| {
+            Set::new(format!("shop||order-{number:08}"), order(number % customers))
+        })?;
         component("orders", "state.outrigger", "v1", &[("indexes", indexes)])
     };
     let file = home.write("components.yaml", &text)?;
@@ -135,27 +134,4 @@ fn start(home: &Folder, postgres: Option<&Postgres>, count: u64, indexes: &str) 
     let results = served.and_then(|response| response["results"].as_array().map(Vec::len));
     ensure!(results == Some(ORDERS_PER_CUSTOMER as usize), "the index has not become ready");
     Ok(server)
-}
-
-fn fill(home: &Folder, count: u64, customers: u64) -> Result<()> {
-    let store = Store::open(&home.path().join("data"))?;
-    let world = Arc::clone(&store.world) as Arc<dyn World>;
-    let state = outrigger_state::Store::new(
-        Space::new(Arc::clone(&store.engine) as _, Arc::clone(&world)),
-        "orders",
-    );
-    store.run(async move {
-        for first in (0..count).step_by(BATCH as usize) {
-            let numbers = first..count.min(first + BATCH);
-            let changes = numbers.map(|number| {
-                Change::Set(Set::new(format!("shop||order-{number:08}"), order(number % customers)))
-            });
-            state
-                .apply(changes.collect(), Deadline::after(&*world, Duration::from_secs(60)))
-                .await?;
-        }
-        Ok(())
-    })?;
-    store.settled(Duration::from_secs(120));
-    store.close()
 }
