@@ -17,6 +17,9 @@ const SMALL: u64 = 10_000;
 const LARGE: u64 = 10_000_000;
 /// Each customer has so many orders in both stores, so that a query has the same results to return.
 const ORDERS_PER_CUSTOMER: u64 = 20;
+/// The rounds of queries before those that count, which take about 90 s. The system caches the files meanwhile, and the embedded store
+/// merges the runs that the queries read.
+const WARM_UP_ROUNDS: u64 = 128;
 const BUILD_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Half of the writes replace one of so many keys of their client.
 const REPLACED_KEYS: usize = 100;
@@ -42,6 +45,11 @@ fn queries(name: &str, postgres: Option<&Postgres>) -> Result<Figure> {
             request("POST", QUERY, &[], of_customer(customer).as_bytes())
         })
     };
+    // With other numbers than the measured rounds, and so with other sequences of customers.
+    for round in (1_000..).take(part(WARM_UP_ROUNDS) as usize) {
+        rate(&large, large_count, round)?;
+    }
+
     let question = format!("indexed queries for 20 entries among 10,000,000, in {name}");
     compared(
         &question,
