@@ -32,6 +32,7 @@ pub(crate) async fn visit_descendants<T, F: Future<Output = Result<T, WorkflowEr
     let mut results = Vec::new();
     let visit = &visit;
     let visit_child = |(origin, child): (Origin, Child)| async move {
+        hub.directory().flush(&origin.keys(), &child.keys()).await?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let Some(record) = find(&*snapshot, &origin, &child).await? else { return Ok(None) };
         drop(snapshot);

@@ -21,6 +21,7 @@
 //! | `functions/` | the protocol of durable functions, the workflows of Outrigger's own libraries: pure |
 //! | `retry.rs`, `extension.rs` | a request to retry; kinds of workflows whose worker is another block |
 //! | `tables/`, `row_owners.rs` | what is stored under which key |
+//! | `partitions/` | the view of the store that spreads an app's instances over several stores |
 //! | `vault/` | the view of the store that encrypts values and fetches archived histories |
 //! | `read.rs`, `history/`, `family.rs`, `withheld.rs` | reading a record, a history, the children; requests that a restore holds back |
 //! | `flow/` | limits, fairness and priorities by a key from the input |
@@ -28,7 +29,7 @@
 //! | `workers/` | the connected workers; when a turn or an activity may start |
 //! | `hub/`, `descendants.rs` | the state that the tasks of an engine share, with the access policy; visiting a family |
 //! | `runner/` | the task that drives one instance; `runner/activities.rs` says why an activity starts once |
-//! | `workflows.rs` | [`Workflows`], the handle of an engine |
+//! | `workflows.rs`, `stores.rs` | [`Workflows`], the handle of an engine; adding and draining its stores |
 //! | `client/` | start, raise, terminate, read, list, purge, rerun; updates, queries and the requests of steps |
 //! | `search/`, `repair/`, `check/`, `storage/` | searches; retries in place; the check before a deploy; archiving and changing keys |
 //! | `owner/` | which instances this process drives, and what wakes them |
@@ -66,6 +67,7 @@ mod index;
 mod metrics;
 mod names;
 mod owner;
+mod partitions;
 mod read;
 mod record;
 mod repair;
@@ -75,6 +77,7 @@ mod row_owners;
 mod runner;
 mod search;
 mod storage;
+mod stores;
 mod sync;
 mod tables;
 #[cfg(test)]
@@ -97,6 +100,9 @@ pub use findings::Findings;
 pub use hub::{Action, Observer, Retention, Reuse};
 pub use index::Filter;
 pub use names::EngineName;
+pub use partitions::{
+    ChangeError, StoreAccess, StoreState, StoresStatus, TransferStatus, WrongStore, check_store,
+};
 pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};
 pub use retry::{Retried, Retry, RetryError};
 pub use search::{Count, Matches};

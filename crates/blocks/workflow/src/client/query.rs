@@ -147,7 +147,7 @@ impl Workflows {
 
         let answers = stream::iter(rows).for_each_concurrent(ANSWERS_AT_ONCE, |row| async move {
             let keys = Keys::new(&hub.engine, &row.value.instance);
-            if hub.ownership.slot(keys.slot).is_none() {
+            if hub.ownership.slot_of(&keys).is_none() {
                 return;
             }
             let world = &**hub.world();

@@ -115,7 +115,7 @@ impl Workflows {
         let event = pb::HistoryEvent { router: from_app(&hub.engine), ..event };
         let mut writes =
             Vec::from(keys.enqueue_writes_in(record.lane(), &Message::new(&event, &step.run)));
-        if hub.ownership.slot(keys.slot).is_none() {
+        if hub.ownership.slot_of(&keys).is_none() {
             writes.push(keys.notice_write());
         }
         // The commit of state does not pass through the view that encrypts.

@@ -114,7 +114,7 @@ impl Workflows {
             }
 
             let is_ours =
-                self.hub().ownership.slot(keys.slot).is_some() || self.hub().is_offered(&id);
+                self.hub().ownership.slot_of(&keys).is_some() || self.hub().is_offered(&id);
             let why = if has_work && !has_workers {
                 Some(Obstacle::NoWorker)
             } else if instance.is_stalled {

@@ -3,7 +3,6 @@
 use super::activities::Report;
 use crate::{
     error::WorkflowError,
-    tables::slot_of,
     workers::{Class, Ticket},
 };
 use outrigger_proto::workflows::HistoryEvent;
@@ -102,9 +101,9 @@ impl Mailboxes {
         signals.is_empty() && runners.remove(instance).is_some()
     }
 
-    /// Wakes the runners of the slots for which `is_in` holds.
-    pub(crate) fn wake(&self, is_in: impl Fn(u32) -> bool) {
-        for (_, runner) in self.0.lock().iter().filter(|(id, _)| is_in(slot_of(id))) {
+    /// Wakes the runners of the instances for whose ids `is_in` holds.
+    pub(crate) fn wake(&self, is_in: impl Fn(&str) -> bool) {
+        for (_, runner) in self.0.lock().iter().filter(|(id, _)| is_in(id)) {
             // Fails only if the runner has exited.
             drop(runner.send(Box::new(Signal::Wake)));
         }

@@ -35,6 +35,7 @@ use crate::{
     extension::Extension,
     flow::{Rule, stored_rule},
     names::{EngineName, new_id},
+    partitions::Directory,
     record::{Instance, Offer},
     sync::until_stopped,
     vault::Vault,
@@ -134,7 +135,7 @@ impl Hub {
         let world = space.world();
         let stop = CancellationToken::new();
         let workers = Arc::new(Workers::new(&**world));
-        let ownership = Ownership::new(&space, engine, lease);
+        let ownership = Ownership::new(&vault.directory, engine, lease);
         let permits = PermitSource::new(
             ownership.locks.clone(),
             Arc::clone(world),
@@ -176,6 +177,11 @@ impl Hub {
 
     pub(crate) fn world(&self) -> &Arc<dyn World> {
         self.space.world()
+    }
+
+    /// Where the instances of all apps are.
+    pub(crate) fn directory(&self) -> &Arc<Directory> {
+        &self.vault.directory
     }
 
     pub(crate) fn now_us(&self) -> u64 {

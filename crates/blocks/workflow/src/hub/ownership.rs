@@ -2,10 +2,15 @@
 //!
 //! The tasks of the [owner](crate::owner) keep it up to date.
 
-use crate::{names::EngineName, record::Offer, tables::SLOTS};
+use crate::{
+    names::EngineName,
+    partitions::{Directory, OWNERS, PARTITIONS},
+    record::Offer,
+    tables::{Keys, SLOTS, slot_of},
+};
 use outrigger_coordination::{GroupError, Locks};
 use outrigger_kernel::{Deadline, World};
-use outrigger_keyspace::{Space, StoreFault};
+use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use outrigger_work::{Slot, Slots};
 use parking_lot::Mutex;
 use std::{
@@ -18,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The name of the lock store that holds the groups of workflows.
 const STORE: &str = "workflows";
+/// The same for the groups that share out partitions.
+const PARTITIONS_STORE: &str = "workflow-partitions";
 /// The timeout of a request to the store.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// How many instances are being woken at once, so that a backlog does not become as many runners.
@@ -29,7 +36,11 @@ pub(crate) struct Ownership {
     world: Arc<dyn World>,
     /// The lock store that has the groups of workflows.
     pub(super) locks: Locks,
+    /// The group of all processes with workers, which shares out the slots of the main store.
     pub(crate) slots: Slots,
+    /// The group that shares out the partitions, once the app has several stores.
+    pub(crate) partitions: Slots,
+    directory: Arc<Directory>,
     pub(crate) lease: Duration,
     /// The session under which this process claims activities.
     session: Mutex<Option<String>>,
@@ -53,11 +64,14 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    pub(crate) fn new(space: &Space, engine: &EngineName, lease: Duration) -> Self {
+    pub(crate) fn new(directory: &Arc<Directory>, engine: &EngineName, lease: Duration) -> Self {
+        let space = directory.main();
         Self {
             engine: engine.clone(),
             world: Arc::clone(space.world()),
             slots: Slots::new(space, STORE, engine, SLOTS).with_lease(lease),
+            partitions: Slots::new(space, PARTITIONS_STORE, engine, PARTITIONS).with_lease(lease),
+            directory: Arc::clone(directory),
             locks: Locks::new(space.clone(), STORE),
             lease,
             session: Mutex::default(),
@@ -102,6 +116,26 @@ impl Ownership {
     pub(crate) fn slot(&self, number: u32) -> Option<Arc<Slot>> {
         let slot = self.owned.lock().get(&number).cloned();
         slot.filter(|slot| !slot.draining.is_cancelled() && !self.draining.is_cancelled())
+    }
+
+    /// The number of the slot whose owner drives the instance now.
+    pub(crate) fn slot_number(&self, instance: &str) -> u32 {
+        self.directory.slot_of(&self.engine, instance).unwrap_or_else(|| slot_of(instance))
+    }
+
+    /// The slot of an instance, if this process owns it.
+    pub(crate) fn slot_of(&self, keys: &Keys) -> Option<Arc<Slot>> {
+        self.slot(self.directory.slot_of(&self.engine, &keys.instance).unwrap_or(keys.slot))
+    }
+
+    /// Whether `slot` is still owned. The transaction then commits only if that stays so.
+    pub(crate) async fn holds<E>(&self, slot: &Slot, tx: &Tx) -> Result<bool, TransactError<E>> {
+        if slot.number < SLOTS {
+            return slot.fence.holds(tx).await;
+        }
+        // The slot itself is in the main store, so the partition has a copy of its epoch.
+        let owner = tx.get(&OWNERS, &(self.engine.clone(), slot.number)).await?;
+        Ok(owner.is_some_and(|(owner, _)| owner.epoch == slot.fence.token()))
     }
 
     /// The session of this process; `None` while it has neither workers nor activities in flight.

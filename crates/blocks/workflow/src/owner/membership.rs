@@ -1,6 +1,9 @@
 //! Connects workers, and keeps this process in the group of its app while it has any.
 
-use super::{offers::follow_offers, slot::own};
+use super::{
+    offers::follow_offers,
+    slot::{own, own_partition},
+};
 use crate::{
     client::answer_forwarded,
     functions::messages::WorkerOptions,
@@ -14,6 +17,7 @@ use std::{
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
+use tokio_util::sync::CancellationToken;
 
 /// How long a process without workers keeps its slots, so that a reconnecting worker causes no reassignment.
 const WORKERLESS_GRACE: Duration = Duration::from_secs(5);
@@ -139,7 +143,7 @@ async fn take_part(hub: &Arc<Hub>) {
 
 /// Owns slots until this process has no workers or drains, unless another version of the app is to have them.
 async fn own_slots(hub: &Arc<Hub>) {
-    let Ownership { slots, draining, is_assigned, .. } = &hub.ownership;
+    let Ownership { slots, partitions, draining, is_assigned, .. } = &hub.ownership;
     let unable = || draining.run_until_cancelled(until_unable(hub));
     while hub.takes_offers() {
         // Instances would not replay on the old version once the new one has run them.
@@ -152,14 +156,25 @@ async fn own_slots(hub: &Arc<Hub>) {
             }
         }
 
+        let stopped = CancellationToken::new();
         let stop = async {
             tokio::select! {
                 biased;
                 _ = unable() => {}
                 () = slots.until_relieved() => {}
             }
+            stopped.cancel();
         };
-        slots.run(stop, |slot| own(Arc::clone(hub), Arc::new(slot))).await;
+        let owning_partitions = async {
+            let mapped = hub.directory().until_mapped(hub.engine.app());
+            if stopped.run_until_cancelled(mapped).await.is_some() {
+                partitions
+                    .run(stopped.cancelled(), |slot| own_partition(Arc::clone(hub), slot))
+                    .await;
+            }
+        };
+        let owning_slots = slots.run(stop, |slot| own(Arc::clone(hub), Arc::new(slot)));
+        tokio::join!(biased; owning_slots, Box::pin(owning_partitions));
     }
 }
 

@@ -20,12 +20,14 @@ pub(super) async fn follow_offers(hub: &Arc<Hub>) {
     let world = &**hub.world();
     let range = OFFERS.range(&(hub.engine.clone(),));
     let mut changes = hub.space.watch(range.clone());
+    // The offers of one store go on while another is down. The watch reports when that is back.
+    let space = hub.vault.space_skipping(Arc::default());
     let mut workers = hub.ownership.worker_changes();
     let mut has_new_workers = true;
     let mut retry = Deadline::after(world, RETRY_INTERVAL);
     loop {
         let read = || async {
-            let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+            let snapshot = space.snapshot(Level::Linearizable).await?;
             Scan::new(&*snapshot, &OFFERS, range.clone()).rows().await
         };
         let rows = until_done(world, &hub.engine, read).await;

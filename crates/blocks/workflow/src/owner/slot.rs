@@ -4,7 +4,9 @@
 use crate::{
     flow::Gates,
     hub::{Hub, REQUEST_TIMEOUT},
-    tables::{MARKS, NOTICES, TIMERS},
+    partitions::{OWNERS, Owner, Partition, slot_of_partition},
+    tables::{MARKS, NOTICES, SLOTS, TIMERS},
+    transaction::transact,
     workers::FairQueue,
 };
 use outrigger_kernel::Deadline;
@@ -27,12 +29,18 @@ pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
             until_done(&**hub.world(), &hub.engine, || drop_notices(&hub, &slot)).await;
         }
         let gates = Gates::new(&hub.space, &hub.engine, &hub.documents.flows);
+        let gating = async {
+            // The rows of flow control stay in the main store.
+            if slot.number < SLOTS {
+                gates.run(&slot).await;
+            }
+        };
         tokio::join!(
             biased;
             follow_notices(&hub, &slot),
             follow_marks(&hub, &slot),
             follow_timers(&hub, &slot),
-            Box::pin(gates.run(&slot)),
+            Box::pin(gating),
         )
     };
 
@@ -41,6 +49,37 @@ pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
         () = slot.draining.cancelled() => {}
         _ = watching => {}
     }
+}
+
+/// The task of a partition. Once that has left the main store, it is a slot of its own.
+pub(super) async fn own_partition(hub: Arc<Hub>, assigned: Slot) {
+    let partition = Partition::new(hub.engine.app(), assigned.number);
+    let slot = Slot { number: slot_of_partition(assigned.number), ..assigned };
+    let taking_over = async {
+        hub.directory().until_moved(&partition).await;
+        until_done(&**hub.world(), &hub.engine, || fence_off_earlier_owners(&hub, &slot)).await
+    };
+    match slot.draining.run_until_cancelled(taking_over).await {
+        Some(true) => own(hub, Arc::new(slot)).await,
+        // This process is about to hear that it has lost the slot.
+        Some(false) => slot.draining.cancelled().await,
+        None => {}
+    }
+}
+
+/// Writes the epoch of `slot` into its partition. Returns `false` if a later owner has been there.
+async fn fence_off_earlier_owners(hub: &Hub, slot: &Slot) -> Result<bool, StoreFault> {
+    let key = &(hub.engine.clone(), slot.number);
+    let epoch = slot.fence.token();
+    let body = |tx: Tx| async move {
+        let last = tx.get(&OWNERS, key).await?.map_or(0, |(owner, _)| owner.epoch);
+        if last < epoch {
+            tx.making_room();
+            tx.put(&OWNERS, key, &Owner { epoch }, None);
+        }
+        Ok::<_, TransactError<StoreFault>>(last <= epoch)
+    };
+    Ok(transact(&hub.space, body).await?.0)
 }
 
 /// Wakes the marked instances: at first, and whenever the workers have changed.
@@ -136,7 +175,7 @@ async fn delete_notices(
         // If this deletion is lost, the instances are merely woken again.
         tx.relaxed();
         tx.making_room();
-        let is_owned = slot.fence.holds(&tx).await?;
+        let is_owned = hub.ownership.holds(slot, &tx).await?;
         if is_owned {
             tx.write(Write::DeleteRange { range: range.clone() });
         }
@@ -156,6 +195,6 @@ struct SlotGuard<'a> {
 
 impl Drop for SlotGuard<'_> {
     fn drop(&mut self) {
-        self.hub.mailboxes.wake(|slot| slot == self.number);
+        self.hub.mailboxes.wake(|id| self.hub.ownership.slot_number(id) == self.number);
     }
 }

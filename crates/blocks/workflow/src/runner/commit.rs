@@ -113,7 +113,8 @@ impl Runner {
         let keeps_mark = is_needed || commit.keeps_mark || to_itself || !self.inbox.is_empty();
         let indexed = commit.record.as_ref().map(Instance::indexed);
         let (slots, woken) = self.complete(commit, indexed.as_ref(), keeps_mark);
-        if commit.is_fenced && slots.iter().all(|slot| slot.number != self.keys.slot) {
+        let own_slot = self.hub.ownership.slot_number(&self.keys.instance);
+        if commit.is_fenced && slots.iter().all(|slot| slot.number != own_slot) {
             self.invalidate();
             return Ok(false);
         }
@@ -198,7 +199,7 @@ impl Runner {
         writes.append(&mut commit.writes);
         writes.extend(commit.rows.iter().map(|row| Write::Delete { key: row.clone() }));
 
-        let owned_slot = self.hub.ownership.slot(keys.slot);
+        let owned_slot = self.hub.ownership.slot_of(keys);
         let has_timers = commit.record.as_ref().is_some_and(|record| !record.timers.is_empty());
         if owned_slot.is_none() && (keeps_mark || has_timers) {
             writes.push(keys.notice_write());
@@ -214,10 +215,14 @@ impl Runner {
             let to = Keys::new(&engine, &instance);
             // The sender's lane is the best guess: most messages stay within a family of instances.
             writes.extend(to.enqueue_writes_in(self.lane(), &message));
+            // A message to another partition arrives after this commit.
+            let [source, destination] = [keys, &to]
+                .map(|keys| self.hub.directory().partition_of(&keys.engine, &keys.instance));
             if engine == keys.engine
-                && let Some(slot) = self.hub.ownership.slot(to.slot)
+                && source == destination
+                && let Some(slot) = self.hub.ownership.slot_of(&to)
             {
-                match slots.binary_search_by_key(&to.slot, |known| known.number) {
+                match slots.binary_search_by_key(&slot.number, |known| known.number) {
                     Ok(at) => slots[at] = slot,
                     Err(at) => slots.insert(at, slot),
                 }
@@ -268,7 +273,7 @@ impl Runner {
             return changed();
         }
         for slot in slots {
-            if !slot.fence.holds(&tx).await? {
+            if !self.hub.ownership.holds(slot, &tx).await? {
                 return Err(TransactError::Refused(Failure::Fenced(Arc::clone(slot))));
             }
         }

@@ -6,7 +6,6 @@
 use crate::{
     hub::{Hub, Signal},
     record::Lane,
-    tables::slot_of,
     workers::{Class, Kind},
 };
 use outrigger_work::RETRY_DELAY;
@@ -36,7 +35,8 @@ async fn serve_queue(hub: &Arc<Hub>, class: &Class) {
     loop {
         let (instance, bytes) = next;
         // The next owner of the slot queues the instance again.
-        let is_ours = hub.ownership.slot(slot_of(&instance)).is_some() || hub.is_offered(&instance);
+        let slot = hub.ownership.slot_number(&instance);
+        let is_ours = hub.ownership.slot(slot).is_some() || hub.is_offered(&instance);
         let ticket = tokio::select! {
             biased;
             ticket = hub.admission.ticket(class, bytes), if is_ours => ticket,

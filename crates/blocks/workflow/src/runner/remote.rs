@@ -47,7 +47,7 @@ impl Runner {
         let id = self.keys.instance.clone();
         let caller = message.requested_by.clone().unwrap_or_default();
         let number = event.event_id;
-        let slot = hub.ownership.slot(self.keys.slot);
+        let slot = hub.ownership.slot_of(&self.keys);
         let session = hub.ownership.session();
         let is_running = !hub.activities.in_flight(&id, &caller.run).is_empty();
         if self.is_claimed(&message, is_running) {

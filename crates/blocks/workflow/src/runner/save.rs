@@ -184,11 +184,17 @@ impl Runner {
         if loaded.record.has_children
             && let Some(events) = &loaded.events
         {
-            let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+            let mut children = Vec::new();
             for event in events.past.iter() {
-                if let Some((origin, child)) = family::requested_by(keys, run, &decoded(event)?)
-                    && family::find(&*snapshot, &origin, &child).await?.is_some()
-                {
+                children.extend(family::requested_by(keys, run, &decoded(event)?));
+            }
+            for (_, child) in &children {
+                self.hub.directory().flush(keys, &child.keys()).await?;
+            }
+
+            let snapshot = self.hub.space.snapshot(Level::Linearizable).await?;
+            for (origin, child) in children {
+                if family::find(&*snapshot, &origin, &child).await?.is_some() {
                     commit.writes.push(put(origin.key(), &child));
                 }
             }

@@ -165,7 +165,7 @@ impl Runner {
     }
 
     pub(super) fn is_owner(&self) -> bool {
-        self.hub.ownership.slot(self.keys.slot).is_some()
+        self.hub.ownership.slot_of(&self.keys).is_some()
     }
 
     /// Whether this process may run the activity `number` of `record`, or its [`TURN`].

@@ -32,7 +32,8 @@
 //!
 //! The tables from `0x0650` to `0x065f` are those of [flow control](crate::flow::tables).
 //! Those from `0x0660` to `0x066f` are for [encryption and the archive](crate::vault).
-//! `0x0640` to `0x064f` are those of [batches](crate::batch).
+//! `0x0640` to `0x064f` are those of [batches](crate::batch), and `0x0670` to `0x067f` those of [partitions](crate::partitions).
+//! A new table whose keys name an instance needs a row in `partitions/layout.rs`.
 //!
 //! Records are protocol-buffer fields, so that later releases can add some; the number of a removed field is never used again.
 
@@ -78,7 +79,7 @@ pub(crate) const WITHHELD: Table<(EngineName, String, Stamp), Withheld> = Table:
 pub(crate) const POLICIES: Table<(StorageName, String), Policy> = Table::new(0x0610);
 pub(crate) const UNAWAITED: Table<(String,), Mark> = Table::new(0x0611);
 
-/// The number of slots over which an app's instances are spread. It is part of keys, so it must never change.
+/// The number of slots over which an app's instances in the main store are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
 /// The announcements of each app that are not published yet, in their order.
 pub const ANNOUNCEMENTS: Table<(StorageName, Stamp), Announcement> = Table::new(0x060d);

@@ -9,7 +9,12 @@ use super::{
     payload::Form,
     sealing::{self, Opened},
 };
-use crate::{names::EngineName, record::Instance, tables::INSTANCES};
+use crate::{
+    names::EngineName,
+    partitions::{Directory, Skipped},
+    record::Instance,
+    tables::INSTANCES,
+};
 use bytes::Bytes;
 use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{
@@ -27,8 +32,9 @@ use tokio::sync::watch;
 
 /// The keys and the archive of one app in one process. Its engines share it, and so do those that it opens for other apps.
 pub(crate) struct Vault {
-    /// The rows as they are stored.
+    /// The rows as they are stored, in whichever store.
     pub(crate) stored: Space,
+    pub(crate) directory: Arc<Directory>,
     pub(crate) app: StorageName,
     pub(crate) storage: watch::Sender<Arc<Storage>>,
     pub(crate) keys: Keyring,
@@ -41,12 +47,18 @@ pub(crate) struct Vault {
 
 impl Vault {
     /// A vault of `app` that has no keys and no archive yet.
-    pub(crate) fn new(stored: Space, app: &StorageName) -> Arc<Self> {
+    pub(crate) fn new(main: Space, app: &StorageName) -> Arc<Self> {
+        let directory = Directory::new(main);
+        Self::over(directory.space(), directory, app)
+    }
+
+    fn over(stored: Space, directory: Arc<Directory>, app: &StorageName) -> Arc<Self> {
         let storage = watch::Sender::default();
         Arc::new(Self {
-            keys: Keyring::new(stored.clone(), app, storage.subscribe()),
-            bucket: Bucket::new(stored.clone(), app, storage.subscribe()),
+            keys: Keyring::new(directory.main().clone(), app, storage.subscribe()),
+            bucket: Bucket::new(directory.main().clone(), app, storage.subscribe()),
             stored,
+            directory,
             app: app.clone(),
             storage,
             has_hidden_payloads: AtomicBool::new(false),
@@ -56,7 +68,16 @@ impl Vault {
 
     /// The key space with decrypted values and whole histories.
     pub(crate) fn space(self: &Arc<Self>) -> Space {
-        self.stored.through(Arc::new(View(Arc::clone(self))))
+        self.view_of(self.stored.clone())
+    }
+
+    /// The same, but a scan across partitions leaves out the stores that cannot be read, and adds them to `skipped`.
+    pub(crate) fn space_skipping(self: &Arc<Self>, skipped: Arc<Skipped>) -> Space {
+        self.view_of(self.directory.space_skipping(skipped))
+    }
+
+    fn view_of(self: &Arc<Self>, stored: Space) -> Space {
+        stored.through(Arc::new(View { stored: stored.clone(), vault: Arc::clone(self) }))
     }
 
     pub(crate) fn storage(&self) -> Arc<Storage> {
@@ -96,18 +117,21 @@ impl Vault {
     }
 }
 
-/// A view of `space` for work on the rows of all apps. It has no keys, and keeps what it cannot decrypt.
+/// A view of the one store `space` for work on the rows of all apps. It has no keys, and keeps what it cannot decrypt.
 pub(crate) fn without_keys(space: &Space) -> Space {
-    Vault::new(space.clone(), &StorageName::default()).space()
+    Vault::over(space.clone(), Directory::new(space.clone()), &StorageName::default()).space()
 }
 
-struct View(Arc<Vault>);
+struct View {
+    stored: Space,
+    vault: Arc<Vault>,
+}
 
 impl KeySpace for View {
     fn snapshot(&self, level: Level) -> BoxFuture<'_, Result<Arc<dyn Snapshot>, ReadError>> {
         Box::pin(async move {
-            let stored = self.0.stored.snapshot(level).await?;
-            Ok(Arc::new(ViewSnapshot { stored, vault: Arc::clone(&self.0) }) as _)
+            let stored = self.stored.snapshot(level).await?;
+            Ok(Arc::new(ViewSnapshot { stored, vault: Arc::clone(&self.vault) }) as _)
         })
     }
 
@@ -115,11 +139,11 @@ impl KeySpace for View {
         &self,
         mut transaction: Transaction,
     ) -> BoxFuture<'_, Result<Committed, CommitError>> {
-        let vault = &self.0;
+        let vault = &self.vault;
         let is_plain =
             vault.keys.is_nothing_encrypted() && !vault.has_hidden_payloads.load(Ordering::Relaxed);
         if is_plain {
-            return vault.stored.engine().commit(transaction);
+            return self.stored.engine().commit(transaction);
         }
 
         Box::pin(async move {
@@ -128,32 +152,33 @@ impl KeySpace for View {
                 StoreFault::Unavailable(why) => CommitError::Unavailable(why),
                 other => CommitError::Unavailable(other.to_string()),
             })?;
-            vault.stored.engine().commit(transaction).await
+            self.stored.engine().commit(transaction).await
         })
     }
 
     fn watch(&self, range: KeyRange) -> Watch {
-        self.0.stored.watch(range)
+        self.stored.watch(range)
     }
 
     fn now(&self) -> Wall {
-        self.0.stored.now()
+        self.stored.now()
     }
 
     fn knows_time(&self) -> bool {
-        self.0.stored.engine().knows_time()
+        self.stored.engine().knows_time()
     }
 
     fn beneath(&self) -> Option<&Arc<dyn KeySpace>> {
-        Some(self.0.stored.engine())
+        let stored = self.stored.engine();
+        Some(stored.beneath().unwrap_or(stored))
     }
 
     fn status(&self) -> Status {
-        self.0.stored.engine().status()
+        self.stored.engine().status()
     }
 
     fn checkpoint<'a>(&'a self, target: &'a Path) -> BoxFuture<'a, Result<u64, ReadError>> {
-        self.0.stored.engine().checkpoint(target)
+        self.stored.engine().checkpoint(target)
     }
 }
 

@@ -1,0 +1,98 @@
+//! Instances in several stores. A hash of its id puts an instance into a *partition*, and the app's *map* puts that into a store.
+//!
+//! ```text
+//!   the rest of the crate --> view --+--> main store: maps, groups, settings, and the instances of apps without a map
+//!                                    +--> store a: guard, partitions 0, 3, ... --- parcels ---.
+//!                                    '--> store b: guard, partitions 1, 2, ... <--------------'
+//! ```
+//!
+//! Invariants:
+//!
+//! - A new map is decided by one commit in the main store. Each store has a copy, its *guard*, which anyone may bring up to date.
+//! - Reads and commits of a partition depend on a guard that [serves](map::Map::serves) it. At most one guard does.
+//! - A commit goes to one store, and may read only there. What it writes for a partition that it has not read takes effect later, once and in order.
+//! - A snapshot is consistent for each partition, but not across stores.
+//! - The revisions and stamps of a partition grow, also when it moves.
+//!
+//! | file | what |
+//! |---|---|
+//! | `map.rs`, `tables.rs` | the map and the next step towards an even one: pure; the stored rows |
+//! | `layout.rs`, `stored_form.rs` | the partition of a key; how a key differs in the store that has it: pure |
+//! | `guard.rs`, `directory.rs` | whether a store is the right one; the maps and stores that a process knows |
+//! | `snapshot.rs`, `commit.rs`, `watch.rs`, `view.rs` | the view |
+//! | `relay.rs` | delivering parcels |
+//! | `copy.rs`, `sweep.rs`, `mover.rs` | moving partitions, and deleting what they leave behind |
+//! | `change.rs` | adding and draining stores |
+
+mod change;
+mod commit;
+mod copy;
+mod directory;
+mod guard;
+mod layout;
+mod map;
+mod mover;
+mod relay;
+mod snapshot;
+mod stored_form;
+mod sweep;
+mod tables;
+mod view;
+mod watch;
+
+pub use change::{ChangeError, StoreState, StoresStatus, TransferStatus};
+pub(crate) use directory::Directory;
+pub use directory::StoreAccess;
+pub use guard::{WrongStore, check_store};
+pub(crate) use layout::{Partition, slot_of_partition};
+pub(crate) use map::PARTITIONS;
+pub(crate) use snapshot::Skipped;
+pub(crate) use tables::{OWNERS, Owner};
+
+use futures_util::future::join_all;
+use outrigger_kernel::StorageName;
+use outrigger_work::{Slot, Slots};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+
+/// The lock stores that have the groups of relays and of movers.
+const RELAYS: &str = "workflow-relays";
+const MOVERS: &str = "workflow-movers";
+/// Among how many processes the relays of an app are shared.
+const RELAY_SLOTS: u32 = 64;
+
+impl Directory {
+    /// Takes part in delivering the parcels of `app` and in moving its partitions, from when it has a map until `stop`.
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        app: StorageName,
+        lease: Duration,
+        stop: CancellationToken,
+    ) {
+        if stop.run_until_cancelled(self.until_mapped(&app)).await.is_none() {
+            return;
+        }
+
+        let relay = |slot: Slot| {
+            let space = self.space();
+            // The last number stands for the main store.
+            let numbers = (slot.number..=PARTITIONS).step_by(RELAY_SLOTS as usize);
+            let sources = Vec::from_iter(numbers.map(|number| Partition::new(&app, number)));
+            async move {
+                let relays = join_all(sources.iter().map(|source| relay::run(&space, source)));
+                slot.draining.run_until_cancelled(relays).await;
+            }
+        };
+        let mover = |slot: Slot| {
+            let directory = Arc::clone(&self);
+            let app = app.clone();
+            async move {
+                slot.draining.run_until_cancelled(mover::run(&directory, &app)).await;
+            }
+        };
+
+        let relays = Slots::new(self.main(), RELAYS, &app, RELAY_SLOTS).with_lease(lease);
+        let movers = Slots::new(self.main(), MOVERS, &app, 1).with_lease(lease);
+        tokio::join!(biased; relays.run(stop.cancelled(), relay), movers.run(stop.cancelled(), mover));
+    }
+}

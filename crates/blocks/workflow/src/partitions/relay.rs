@@ -1,0 +1,136 @@
+//! Delivers parcels. One commit of the destination applies some, and remembers the last; a later one of the source deletes them.
+//! So any number of processes may deliver the same parcels, and stop at any moment.
+
+use super::{
+    directory::Directory,
+    layout::Partition,
+    tables::{OUTBOX, RECEIVED, Received},
+};
+use crate::{tables::Keys, transaction::transact};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_keyspace::{
+    KeyRange, Level, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
+};
+use outrigger_work::{Limit, Scan, planted::Bug, until_done};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The most parcels in one commit.
+const BATCH: Limit = Limit { rows: 256, bytes: 1 << 20 };
+/// What the log calls this work.
+const WORK: &str = "messages between workflows";
+
+/// Delivers the parcels of `source` as they come. A destination that is down does not hold up the others. It never ends.
+pub(super) async fn run(space: &Space, source: &Partition) {
+    let world = &**space.world();
+    let mut changes = space.watch(OUTBOX.range(&(source.app.clone(), source.number)));
+    let mut busy = BTreeSet::new();
+    let mut deliveries = FuturesUnordered::new();
+    let mut is_due = true;
+    loop {
+        let looking = async {
+            if !is_due {
+                changes.changed().await;
+            }
+            until_done(world, WORK, || destinations(space, source)).await
+        };
+        let found = tokio::select! {
+            biased;
+            Some(done) = deliveries.next() => {
+                busy.remove(&done);
+                None
+            }
+            found = looking => Some(found),
+        };
+
+        // A look that was cut short may have used up a change, and one that has ended may have passed over this destination.
+        is_due = found.is_none();
+        for destination in found.into_iter().flatten() {
+            if busy.insert(destination.clone()) {
+                deliveries.push(async move {
+                    until_done(world, WORK, || deliver(space, source, &destination)).await;
+                    destination
+                });
+            }
+        }
+    }
+}
+
+/// The destinations for which `source` has parcels.
+async fn destinations(
+    space: &Space,
+    source: &Partition,
+) -> Result<BTreeSet<Partition>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let mut left = OUTBOX.range(&(source.app.clone(), source.number));
+    let mut found = BTreeSet::new();
+    loop {
+        let mut scan = Scan::new(&*snapshot, &OUTBOX, left.clone()).limit(BATCH);
+        let rows = scan.rows().await?;
+        found.extend(rows.into_iter().map(|row| Partition { app: row.key.2, number: row.key.3 }));
+        // The last destination may have any number of further parcels.
+        match found.last().and_then(|last| parcels(source, last).end) {
+            Some(next) if scan.has_more() => left.start = next,
+            _ => return Ok(found),
+        }
+    }
+}
+
+fn parcels(source: &Partition, destination: &Partition) -> KeyRange {
+    OUTBOX.range(&(source.app.clone(), source.number, destination.app.clone(), destination.number))
+}
+
+/// Delivers the parcels that `source` has for `destination`.
+async fn deliver(
+    space: &Space,
+    source: &Partition,
+    destination: &Partition,
+) -> Result<(), StoreFault> {
+    let all = parcels(source, destination);
+    let link = &(destination.app.clone(), destination.number, source.app.clone(), source.number);
+    loop {
+        let snapshot = space.snapshot(Level::Linearizable).await?;
+        let mut scan = Scan::new(&*snapshot, &OUTBOX, all.clone()).limit(BATCH);
+        let rows = &scan.rows().await?;
+        let has_more = scan.has_more();
+        drop(snapshot);
+        let Some(last) = rows.last() else { return Ok(()) };
+
+        let apply = |tx: Tx| async move {
+            let received = tx.get(&RECEIVED, link).await?.map(|(received, _)| received);
+            let is_new = |stamp| {
+                received.is_none_or(|received| !received.includes(stamp))
+                    || Bug::ApplyParcelsTwice.is_planted()
+            };
+            for row in rows.iter().filter(|row| is_new(row.key.4)) {
+                for write in &row.value.writes {
+                    tx.write(write.clone().try_into()?);
+                }
+            }
+            if is_new(last.key.4) {
+                tx.put(&RECEIVED, link, &Received::from(last.key.4), None);
+            }
+            Ok::<_, TransactError<StoreFault>>(())
+        };
+        continuing(transact(space, apply)).await?;
+
+        let range = KeyRange::new(all.start.clone(), all.after(&last.stored_key).start);
+        space.write_making_room(vec![Write::DeleteRange { range }]).await?;
+        if !has_more {
+            return Ok(());
+        }
+    }
+}
+
+impl Directory {
+    /// Delivers what the instance `from` has sent to the instance `to` so far, so that a read of `to` sees it.
+    pub(crate) async fn flush(self: &Arc<Self>, from: &Keys, to: &Keys) -> Result<(), StoreFault> {
+        let [source, destination] =
+            [from, to].map(|keys| self.partition_of(&keys.engine, &keys.instance));
+        match Partition::link(source.as_ref(), destination.as_ref()) {
+            Some([source, destination]) if source != destination => {
+                Box::pin(deliver(&self.space(), &source, &destination)).await
+            }
+            _ => Ok(()),
+        }
+    }
+}
