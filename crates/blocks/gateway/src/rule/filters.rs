@@ -44,6 +44,11 @@ impl HeaderChanges {
     }
 
     pub(crate) fn apply(&self, headers: &mut HeaderMap) {
+        // Every request passes four of these, and most are empty.
+        if self.set.is_empty() && self.add.is_empty() && self.remove.is_empty() {
+            return;
+        }
+
         for name in self.remove.iter().chain(self.set.iter().map(|(name, _)| name)) {
             headers.remove(name);
         }

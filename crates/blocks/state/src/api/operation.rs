@@ -30,7 +30,7 @@ use outrigger_kernel::{Deadline, Mono};
 use outrigger_keyspace::{Space, Write};
 use outrigger_resilience::{Class, GaveUp};
 use outrigger_server::{
-    Host,
+    Host, RareHeaders,
     clock::lifetime,
     errors::{Entry, Fault, malformed},
     http::{Exchange, Query},
@@ -210,7 +210,7 @@ static REVISION: HeaderName = HeaderName::from_static(names::REVISION);
 
 /// The revision that a request says it has seen.
 fn seen_revision(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
-    let Some(value) = headers.get(&REVISION) else { return Ok(None) };
+    let Some(value) = headers.get_rare(&REVISION) else { return Ok(None) };
     if value.is_empty() {
         return Ok(None);
     }
