@@ -108,5 +108,6 @@ pub use retry::{Retried, Retry, RetryError};
 pub use search::{Count, Matches};
 pub use tables::{ANNOUNCEMENTS, Announcement};
 pub use time::{micros, timestamp};
+pub use vault::StoreAddress;
 pub use workers::{Limit, Limits, TurnRequest, WORKER_CONCURRENCY, Work, WorkItem, WorkStream};
 pub use workflows::Workflows;

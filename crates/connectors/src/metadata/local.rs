@@ -92,6 +92,10 @@ pub(super) const TABLES: &[Table] = &[
                 "archiveAccessKey archiveSecretKey archiveSessionToken archiveRegion",
                 "the login for an archive in S3",
             ),
+            used(
+                "stores.*",
+                "a PostgreSQL database for a part of the instances, as in `stores.a: postgres://shop@db-a/workflows`",
+            ),
         ],
     },
     Table {

@@ -1,5 +1,6 @@
-//! The component `workflow.outrigger`, which names the keys and the archive of an app's workflows and sagas.
+//! The component `workflow.outrigger`, which names the keys, the archive and the stores of an app's workflows and sagas.
 
+use super::addresses::{StoreAddress, addresses, names};
 use object_store::ObjectStore;
 use outrigger_buckets::{Buckets, folder_of};
 use outrigger_cipher::{
@@ -12,7 +13,7 @@ use outrigger_server::{
     Components,
     factory::{Assembly, Factory, Spec, owned, unusable},
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const STORE: &str = "archiveStore";
 const AFTER: &str = "archiveAfter";
@@ -31,6 +32,8 @@ pub(crate) struct Storage {
     /// Whether encryption is to be switched off.
     pub(crate) allows_unencrypted: bool,
     pub(crate) archive: Option<Archive>,
+    /// The stores for its instances, by name. Only those that have been added are used.
+    pub(crate) stores: BTreeMap<String, StoreAddress>,
 }
 
 impl outrigger_server::Component for Storage {}
@@ -68,23 +71,32 @@ impl Factory for StorageFactory {
     }
 
     fn check(&self, component: &Component, settings: &Settings<'_>, _: bool) -> Vec<Issue> {
-        let issues = [keys(component, settings).err(), archive_after(component, settings).err()];
+        let issues = [
+            keys(component, settings).err(),
+            archive_after(component, settings).err(),
+            names(component, settings).err(),
+        ];
         issues.into_iter().flatten().collect()
     }
 
     fn build(&self, assembly: &mut Assembly<'_>, spec: &Spec<'_>) -> Result<Vec<String>, Failure> {
-        let Spec { component, name, ref settings, .. } = *spec;
+        let Spec { component, name, values, ref settings, .. } = *spec;
         let [primary, secondary] = keys(component, settings)?;
         let storage = Storage {
             primary,
             secondary,
             allows_unencrypted: settings.switch(ALLOW_UNENCRYPTED)? == Some(true),
             archive: archive(assembly, component, settings)?,
+            stores: addresses(component, values)?,
         };
 
         let has_key = storage.primary.is_some() || storage.secondary.is_some();
         // A component without settings has no effect, so there may be any number of those.
-        if !has_key && !storage.allows_unencrypted && storage.archive.is_none() {
+        if !has_key
+            && !storage.allows_unencrypted
+            && storage.archive.is_none()
+            && storage.stores.is_empty()
+        {
             return Ok(Vec::new());
         }
         if let Some(other) = assembly.built.of::<Storage>().keys().next() {

@@ -9,7 +9,7 @@
 //! | `sealing.rs`, `payload.rs` | the stored form of an encrypted value; which tables and fields are encrypted |
 //! | `keys.rs` | which key an app's rows are encrypted with; what waits for a missing key |
 //! | `bucket.rs` | the objects of the archive |
-//! | `component.rs` | the settings |
+//! | `component.rs`, `addresses.rs` | the settings |
 //! | `error.rs`, `problems.rs` | what fails; what `outrigger doctor` says about that |
 //!
 //! The tasks that move histories and rewrite rows are in [`storage`](crate::storage).
@@ -20,6 +20,7 @@
 //! | `0x0661` | app, time, object | the object is to be deleted at that time |
 //! | `0x0662` | app | the app has used its archive |
 
+mod addresses;
 mod bucket;
 mod component;
 mod error;
@@ -29,6 +30,7 @@ mod problems;
 mod sealing;
 mod view;
 
+pub use addresses::StoreAddress;
 pub(crate) use bucket::{ArchiveTask, Object, pointer_to};
 pub(crate) use component::{Archive, Storage, StorageFactory};
 pub(crate) use error::{Lack, VaultError, reason};
