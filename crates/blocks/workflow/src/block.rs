@@ -161,14 +161,19 @@ impl Diagnostics for WorkflowBlock {
     ) -> FromStore<'a, ListedProblem> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
-            api::problems::problems(workflows, apps, &running_apps(host)).await
+            let running = running_apps(host);
+            let mut problems = api::store_problems::problems(workflows, apps, &running).await?;
+            problems.extend(api::problems::problems(workflows, apps, &running).await?);
+            Ok(problems)
         })
     }
 
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
-            api::problems::gauges(workflows, apps, running_apps(host)).await
+            let mut samples = api::store_problems::gauges(workflows, apps).await?;
+            samples.extend(api::problems::gauges(workflows, apps, running_apps(host)).await?);
+            Ok(samples)
         })
     }
 }

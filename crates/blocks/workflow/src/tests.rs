@@ -25,6 +25,7 @@ mod scripted;
 mod search;
 mod signals;
 mod stall_reasons;
+mod stores;
 mod stuck;
 mod versions;
 

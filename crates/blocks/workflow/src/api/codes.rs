@@ -44,6 +44,9 @@ outrigger_server::catalogue! {
         "Add a component of the type workflow.outrigger with the entry archiveStore.";
     WORKFLOW_ARCHIVE = "ERR_ARCHIVE_WORKFLOW", "", 500, Internal, "";
     WORKFLOW_REENCRYPT = "ERR_REENCRYPT_WORKFLOWS", "", 500, Internal, "";
+    WORKFLOW_STORES_REFUSED = "ERR_WORKFLOW_STORES_REFUSED", "", 409, FailedPrecondition,
+        "Follow the message; nothing was changed. outrigger workflow stores lists the stores.";
+    WORKFLOW_STORES = "ERR_WORKFLOW_STORES", "", 500, Internal, "";
     BATCH_INVALID = "ERR_WORKFLOW_BATCH_INVALID", "", 400, InvalidArgument,
         "Correct the request; nothing was changed.";
     BATCH_NO_MATCH = "ERR_WORKFLOW_BATCH_MATCH_NOT_FOUND", "", 404, NotFound,

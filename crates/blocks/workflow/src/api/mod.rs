@@ -19,6 +19,8 @@ pub mod search;
 pub mod signal;
 pub mod start;
 pub mod storage;
+pub(crate) mod store_problems;
+pub mod stores;
 mod tasks;
 mod timeline;
 mod waits;
@@ -45,6 +47,7 @@ pub(crate) static ROUTES: &[&[Route]] = &[
     signal::ROUTES,
     retry::ROUTES,
     storage::ROUTES,
+    stores::ROUTES,
     batches::ROUTES,
     http::OTHER_POSTS,
 ];

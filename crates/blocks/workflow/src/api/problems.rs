@@ -44,7 +44,7 @@ const FAILURES_MIN: u32 = 3;
 const UNSERVED_WARNING_US: u64 = 5_000_000;
 const UNSERVED_ERROR_US: u64 = 60_000_000;
 
-pub(crate) static GAUGES: [Declared; 2] = [
+pub(crate) static GAUGES: [Declared; 5] = [
     Declared {
         name: "outrigger_workflows_running",
         kind: "gauge",
@@ -57,6 +57,9 @@ pub(crate) static GAUGES: [Declared; 2] = [
         labels: &["app_id", "workflow_name"],
         help: "Workflow instances that wait for the concurrency or the rate of their key, counted up to 10,000 for an app",
     },
+    super::store_problems::PARTITIONS,
+    super::store_problems::UP,
+    super::store_problems::TO_MOVE,
 ];
 
 /// The problems of `apps`, of which those in `running` have a runtime. `workflows` are those of any app.
@@ -442,7 +445,7 @@ pub(crate) async fn gauges(
     shown.extend(stored.iter().map(|engine| engine.app().clone()));
     shown.retain(|app| apps.contains(app));
 
-    let [running_gauge, queued_gauge] = &GAUGES;
+    let [running_gauge, queued_gauge, ..] = &GAUGES;
     let mut samples = Vec::new();
     for app in shown {
         let mut value = 0.0;

@@ -14,6 +14,7 @@ mod retry;
 mod search;
 mod start;
 mod storage;
+mod stores;
 
 use crate::{
     api::{
@@ -129,6 +130,7 @@ enum WorkflowCommand {
     Archive(storage::ArchiveArgs),
     Reencrypt(storage::ReencryptArgs),
     Batch(batch::BatchArgs),
+    Stores(stores::StoresArgs),
 }
 
 const EVENTS: [Column; 7] = [
@@ -184,6 +186,7 @@ pub(super) async fn run(args: WorkflowArgs, context: Context) -> Outcome {
         WorkflowCommand::Cancel(args) => return args.run(&context).await,
         WorkflowCommand::Terminate(args) => return args.run(&context).await,
         WorkflowCommand::Batch(args) => return batch::run(args, &context).await,
+        WorkflowCommand::Stores(args) => return Box::pin(stores::run(args, &context)).await,
         WorkflowCommand::Retry(args) => return retry::run(args, &context).await,
         WorkflowCommand::Archive(args) => return storage::archive(args, &context).await,
         WorkflowCommand::Reencrypt(args) => return storage::reencrypt(args, &context).await,

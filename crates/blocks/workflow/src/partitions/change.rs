@@ -66,6 +66,13 @@ pub struct StoresStatus {
     pub is_settled: bool,
 }
 
+impl StoresStatus {
+    /// That of an app which has only the main store.
+    pub(crate) fn without_map() -> Self {
+        Self { in_main_store: PARTITIONS as usize, is_settled: true, ..Self::default() }
+    }
+}
+
 /// One store of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreState {
@@ -217,7 +224,11 @@ impl Directory {
         };
         let (snapshot, values) = self.read_from((app, map, number), read).await?;
         let [guard, intake] = <[_; 2]>::try_from(values).unwrap_or_default();
-        self.check_guard((app, map, number), &*snapshot, guard)?;
+        let guard = self.check_guard((app, map, number), &*snapshot, guard)?;
+        if guard.partitions_in(number) != map.partitions_in(number) {
+            // This fails for a database that is older than its partitions.
+            self.spread(app, map, number).await?;
+        }
 
         let intake =
             intake.and_then(|stored| INTAKES.decode(stored.bytes).ok()).unwrap_or_default();

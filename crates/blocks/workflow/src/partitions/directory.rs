@@ -128,6 +128,12 @@ impl Directory {
         Ok(self.is_mapped(app))
     }
 
+    /// The apps that have a map.
+    pub(crate) async fn mapped_apps(&self) -> Result<Vec<StorageName>, ReadError> {
+        self.ensure_fresh().await?;
+        Ok(self.maps.borrow().keys().cloned().collect())
+    }
+
     /// The partition of an instance, if its app is known to have a map.
     pub(crate) fn partition_of(&self, engine: &EngineName, instance: &str) -> Option<Partition> {
         self.is_mapped(engine.app()).then(|| Partition::of_instance(engine, instance))

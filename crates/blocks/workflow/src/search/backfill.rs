@@ -81,7 +81,7 @@ async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
 }
 
 /// Whether a runtime of a release before 0.5 uses the store. That of any app can start and purge instances.
-async fn has_earlier_release(hub: &Hub) -> Result<bool, StoreFault> {
+pub(crate) async fn has_earlier_release(hub: &Hub) -> Result<bool, StoreFault> {
     let processes = Registry::new(hub.space.clone()).processes().await;
     let processes = processes.map_err(|error| StoreFault::Unavailable(error.to_string()))?;
     // These releases cannot be told apart, and the earliest report no version.

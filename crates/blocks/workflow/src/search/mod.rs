@@ -19,6 +19,6 @@ mod query;
 mod retagging;
 mod state;
 
-pub(crate) use backfill::keep_index;
+pub(crate) use backfill::{has_earlier_release, keep_index};
 pub(crate) use failures::{FailureGroup, recent_failures};
 pub use query::{Count, Matches};
