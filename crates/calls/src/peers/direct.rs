@@ -5,12 +5,12 @@
 
 use super::PeerAddress;
 use crate::{
-    CallError, ClientTls, Timeouts, body,
+    Body, CallError, ClientTls, Timeouts, body,
     http_client::{Address, Host, Outgoing, Pool, PoolSettings, Protocol, Security},
     opaque::Opaque,
 };
 use arc_swap::ArcSwap;
-use http::{Request, StatusCode, Uri, uri::InvalidUri};
+use http::{Method, Request, StatusCode, Uri, uri::InvalidUri};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, World};
 use std::{
     fmt,
@@ -62,6 +62,8 @@ fn new_pool(at: &PeerAddress, tls: &Arc<ClientTls>, world: &Arc<dyn World>) -> O
 impl DirectRoute {
     /// The path at which a runtime confirms, with 204, that it is the process whose name follows.
     pub const PROBE_PATH: &str = "/runtime/1/";
+    /// The path of a tunnel. The name of the process, a slash and a protocol follow.
+    pub const TUNNEL_PATH: &str = "/tunnel/1/";
 
     /// A route to `address`. It is closed until a probe succeeds.
     #[must_use]
@@ -101,6 +103,33 @@ impl DirectRoute {
             }
             self.is_open.store(probed.is_ok(), Ordering::Relaxed);
             probed
+        })
+    }
+
+    /// Opens a stream of `protocol` with the process `name` by `deadline`. That gets `outgoing`, and its bytes are returned.
+    ///
+    /// # Errors
+    /// If it cannot be reached, or does not serve that protocol here.
+    pub fn tunnel<'a>(
+        &'a self,
+        name: &'a str,
+        protocol: &'a str,
+        outgoing: Body,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Body, RouteClosed>> {
+        let mut request = Request::new(outgoing);
+        *request.method_mut() = Method::POST;
+        Box::pin(async move {
+            *request.uri_mut() = Uri::try_from(format!("{}{name}/{protocol}", Self::TUNNEL_PATH))?;
+
+            let mut request = Outgoing::new(request);
+            let pool = self.pool();
+            let timeouts = Timeouts::stream(Duration::MAX).answer_by(deadline);
+            let response = pool.exchange(&mut request, &timeouts, None).await?;
+            if response.status() != StatusCode::OK {
+                return Err(RouteClosed::OtherRuntime { address: pool.name().to_owned() });
+            }
+            Ok(response.into_body())
         })
     }
 

@@ -38,16 +38,32 @@ pub struct DirectCallers {
     pub workload: Option<Arc<Workload>>,
 }
 
+/// Answers the requests for [tunnels](DirectRoute::tunnel). That of a bound host has a [`ProvenNamespace`] among its extensions.
+pub type Tunnels = Arc<dyn Fn(Request<Body>) -> Response<Body> + Send + Sync>;
+
 /// Serves `callers` as the process `name` until `stop`. The connections of a host that `revocations` refuses are cut.
 pub fn serve_direct(
     relay: Arc<Relay>,
+    callers: (DirectCallers, Arc<Revocations>, &str),
+    world: Arc<dyn World>,
+    listener: Listener,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let tunnels: Tunnels = Arc::new(|_| empty(StatusCode::NOT_FOUND));
+    serve_direct_with(relay, tunnels, callers, world, listener, stop)
+}
+
+/// Like [`serve_direct`], and also serves `tunnels`.
+pub fn serve_direct_with(
+    relay: Arc<Relay>,
+    tunnels: Tunnels,
     (callers, revocations, name): (DirectCallers, Arc<Revocations>, &str),
     world: Arc<dyn World>,
     listener: Listener,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let probe: Arc<str> = format!("{}{name}", DirectRoute::PROBE_PATH).into();
-    let answer = move |request| answer(Arc::clone(&relay), Arc::clone(&probe), request);
+    let answer = move |request| answer(Arc::clone(&relay), Arc::clone(&tunnels), Arc::clone(&probe), request);
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), DRAIN, LIMITS);
         let serve = |socket, handshake| {
@@ -96,12 +112,19 @@ pub fn serve_direct(
     })
 }
 
-async fn answer(relay: Arc<Relay>, probe: Arc<str>, request: Request<Incoming>) -> Response<Body> {
+async fn answer(relay: Arc<Relay>, tunnels: Tunnels, probe: Arc<str>, request: Request<Incoming>) -> Response<Body> {
     if Relay::is_peer_request(request.headers()) {
         return relay.answer(request.map(body::streamed)).await;
     }
-    let mut answer = Response::new(body::empty());
+    if request.uri().path().starts_with(DirectRoute::TUNNEL_PATH) {
+        return tunnels(request.map(body::streamed));
+    }
     let is_own = request.uri().path() == &*probe;
-    *answer.status_mut() = if is_own { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND };
-    answer
+    empty(if is_own { StatusCode::NO_CONTENT } else { StatusCode::NOT_FOUND })
+}
+
+fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(body::empty());
+    *response.status_mut() = status;
+    response
 }

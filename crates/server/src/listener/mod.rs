@@ -62,7 +62,7 @@ use web::WebServer;
 pub use browsers::{BrowserRequests, serve_browsers};
 pub use clients::{Client, ClientRequests, RawConnection, Upgrading, serve_clients};
 pub use connection::{HOST_KEEP_ALIVE, HOST_PING, KeepAlive};
-pub use direct::{DirectCallers, serve_direct};
+pub use direct::{DirectCallers, Tunnels, serve_direct, serve_direct_with};
 pub use hosts::{
     REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, SniResolver, SniTarget, StoreRequests, refuse_host,
     serve_hosts,
