@@ -21,7 +21,7 @@
 //! - frames, requests, snapshots, watches, connections and waits have bounds, and bytes from the socket cannot break them.
 //!
 //! What it is not: a way to another machine, or a second copy of the data. Where something else leads from a socket here to the
-//! folder of another host, [`Shared::elsewhere`] uses it.
+//! folder of another host, [`Shared::elsewhere`] uses it. [`Shared::dialling`] leaves the search for the holder to its caller.
 #![forbid(unsafe_code)]
 
 mod client;

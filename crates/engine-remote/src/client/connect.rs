@@ -4,7 +4,7 @@ use super::Connection;
 use crate::{
     ShareError,
     socket::FrameReceiver,
-    socket_path::{self, SocketPath},
+    socket_path,
     wire::{self, Heartbeat, Response},
 };
 use outrigger_kernel::{Deadline, World, within};
@@ -21,17 +21,17 @@ const FIRST_BYTES_MAX: usize = TEXT_BYTES_MAX + 128;
 /// A connection, its receiving half, and the holder's first heartbeat.
 pub(crate) type Connected = (Arc<Connection>, FrameReceiver, Heartbeat);
 
-/// Connects to the process that serves `socket`.
+/// Greets the holder on the stream that `opening` gives.
 ///
 /// # Errors
 /// [`ShareError::Version`], [`ShareError::ForeignUser`], [`ShareError::Refused`], or [`ShareError::NotServed`] with the reason.
 pub(crate) async fn connect(
-    socket: &SocketPath,
+    opening: impl Future<Output = io::Result<UnixStream>>,
     world: &dyn World,
     until: Deadline,
 ) -> Result<Connected, ShareError> {
     let connecting = async {
-        let mut stream = socket.connect().await?;
+        let mut stream = opening.await?;
         if let Some(uid) = socket_path::foreign_user(&stream)? {
             return Ok(Err(ShareError::ForeignUser { uid }));
         }

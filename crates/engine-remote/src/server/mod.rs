@@ -40,6 +40,7 @@ pub struct Server {
     /// The number of connections that have not been drained.
     busy: Arc<watch::Sender<usize>>,
     connections: Arc<AtomicUsize>,
+    connections_max: usize,
     /// Counts the connections that have ended.
     departures: Arc<watch::Sender<u64>>,
 }
@@ -68,7 +69,13 @@ impl Server {
     ) -> Self {
         let draining = watch::channel(false).0;
         let busy = Arc::new(watch::channel(0).0);
-        Self { engine, world, draining, busy, connections: Arc::default(), departures }
+        Self { engine, world, draining, busy, connections: Arc::default(), connections_max: CONNECTIONS_MAX, departures }
+    }
+
+    /// The same server with another limit of connections.
+    #[must_use]
+    pub fn with_connections_max(self, connections_max: usize) -> Self {
+        Self { connections_max, ..self }
     }
 
     /// Accepts connections until this future is dropped. Accepted connections stay open.
@@ -96,6 +103,7 @@ impl Server {
         }
 
         let other_connections = self.connections.fetch_add(1, Ordering::SeqCst);
+        let reached_limit = (other_connections >= self.connections_max).then_some(self.connections_max);
         let connections = self.connections.clone();
         let departures = self.departures.clone();
         let ended = OnDrop(move || {
@@ -109,7 +117,7 @@ impl Server {
         let connection = async move {
             let _ended = ended;
             if let Err(error) =
-                serve_client(stream, engine, &*world, draining, busy, other_connections).await
+                serve_client(stream, engine, &*world, draining, busy, reached_limit).await
             {
                 tracing::debug!(%error, "a connection to the data folder ended");
             }
@@ -138,13 +146,13 @@ async fn serve_client(
     world: &dyn World,
     mut draining: watch::Receiver<bool>,
     busy: Arc<watch::Sender<usize>>,
-    other_connections: usize,
+    reached_limit: Option<usize>,
 ) -> io::Result<()> {
     let timeout = Deadline::after(world, HANDSHAKE_TIMEOUT);
     within(world, timeout, greet(&mut stream)).await.map_err(io::Error::other)??;
-    if other_connections >= CONNECTIONS_MAX {
+    if let Some(limit) = reached_limit {
         let why =
-            format!("the data folder has {CONNECTIONS_MAX} connections, and more are refused");
+            format!("the data folder has {limit} connections, and more are refused");
         let mut refusal = Vec::new();
         wire::frame(&mut refusal, |out| Response::Refused { why }.put(out));
         return stream.write_all(&refusal).await;

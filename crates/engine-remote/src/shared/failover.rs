@@ -4,7 +4,7 @@
 //! second: does a process serve the folder? May this one hold it? The engine's lock on the folder answers the second question, to
 //! exactly one process, so there is nothing here to agree on.
 
-use super::{Opened, Opener, holder::Holder};
+use super::{Dial, Opened, Opener, holder::Holder};
 use crate::{
     Refused, ShareError,
     client::{Connected, Connection, Follower, connect, receive_responses},
@@ -13,7 +13,7 @@ use crate::{
     socket_path::SocketPath,
 };
 use outrigger_kernel::{Deadline, World};
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{future::ready, path::Path, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How long opening the engine is retried before the takeover fails.
@@ -40,11 +40,18 @@ pub(super) enum IfInUse {
     StandBy,
 }
 
+/// Where the holder is looked for.
+enum Place {
+    /// At the socket in a folder. With an opener, this process may become the holder.
+    Folder { socket: Arc<SocketPath>, opener: Option<Arc<Opener>> },
+    /// Wherever a function connects to.
+    Dialled(Box<Dial>),
+}
+
 struct Task {
     follower: Arc<Follower>,
     world: Arc<dyn World>,
-    socket: Arc<SocketPath>,
-    opener: Option<Arc<Opener>>,
+    place: Place,
     closing: watch::Receiver<Option<Duration>>,
     _running: watch::Sender<()>,
 }
@@ -52,7 +59,8 @@ struct Task {
 /// The result of a successful attempt.
 enum Found {
     Holder(Connected),
-    Engine(Opened),
+    /// With the socket on which to serve it.
+    Engine(Opened, Arc<SocketPath>),
 }
 
 /// The task's current role.
@@ -70,17 +78,9 @@ impl Failover {
         opener: Option<Arc<Opener>>,
         if_in_use: IfInUse,
     ) -> Result<(Arc<Follower>, Self), ShareError> {
-        let follower = Follower::new(world.clone());
-        let (closing, closes) = watch::channel(None);
-        let (runs, running) = watch::channel(());
-        let task = Task {
-            follower: follower.clone(),
-            world: world.clone(),
-            socket: Arc::new(SocketPath::of_folder(folder)),
-            opener,
-            closing: closes,
-            _running: runs,
-        };
+        let socket = Arc::new(SocketPath::of_folder(folder));
+        let (task, failover) = Self::new(Place::Folder { socket, opener }, world.clone());
+        let follower = Arc::clone(&task.follower);
 
         // Set the route before returning, so that the first call does not wait.
         let role = match task.find(if_in_use).await {
@@ -91,7 +91,23 @@ impl Failover {
             found => task.assume_role(found?),
         };
         drop(world.spawn("data folder failover", Box::pin(task.run(role))));
-        Ok((follower, Self { closing, running }))
+        Ok((follower, failover))
+    }
+
+    /// Looks for the holder with `dial`, in the background.
+    pub(super) fn dialling(dial: Box<Dial>, world: &Arc<dyn World>) -> (Arc<Follower>, Self) {
+        let (task, failover) = Self::new(Place::Dialled(dial), Arc::clone(world));
+        let follower = Arc::clone(&task.follower);
+        drop(world.spawn("store failover", Box::pin(task.run(Role::Searches))));
+        (follower, failover)
+    }
+
+    fn new(place: Place, world: Arc<dyn World>) -> (Task, Self) {
+        let follower = Follower::new(world.clone());
+        let (closing, closes) = watch::channel(None);
+        let (runs, running) = watch::channel(());
+        let task = Task { follower, world, place, closing: closes, _running: runs };
+        (task, Self { closing, running })
     }
 
     pub(super) async fn close(&self, grace: Duration) {
@@ -130,14 +146,22 @@ impl Task {
     }
 
     async fn search(&self, until: Deadline) -> Result<Found, ShareError> {
-        let not_served = match connect(&self.socket, &*self.world, until).await {
+        let (socket, opener) = match &self.place {
+            Place::Folder { socket, opener } => (socket, opener),
+            Place::Dialled(dial) => {
+                let stream = dial().await?;
+                return connect(ready(Ok(stream)), &*self.world, until).await.map(Found::Holder);
+            }
+        };
+
+        let not_served = match connect(socket.connect(), &*self.world, until).await {
             Ok(connected) => return Ok(Found::Holder(connected)),
             Err(error @ ShareError::NotServed(_)) => error,
             Err(error) => return Err(error),
         };
-        let opener = self.opener.clone().ok_or(not_served)?;
+        let opener = opener.clone().ok_or(not_served)?;
         match tokio::task::spawn_blocking(move || opener()).await {
-            Ok(Ok(opened)) => Ok(Found::Engine(opened)),
+            Ok(Ok(opened)) => Ok(Found::Engine(opened, Arc::clone(socket))),
             Ok(Err(Refused::InUse(error))) => Err(ShareError::InUse(error)),
             Ok(Err(Refused::Denied(error))) => Err(ShareError::Denied(error)),
             Ok(Err(Refused::Failed(error))) => Err(ShareError::Failed(error)),
@@ -153,9 +177,9 @@ impl Task {
                 self.follower.follow(connection.clone());
                 Role::Follows(connection, receiver)
             }
-            Found::Engine(opened) => {
+            Found::Engine(opened, socket) => {
                 self.follower.hold(opened.engine.clone());
-                Role::Holds(Holder::listen(opened, self.socket.clone()))
+                Role::Holds(Holder::listen(opened, socket))
             }
         }
     }

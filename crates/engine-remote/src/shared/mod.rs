@@ -18,9 +18,13 @@ use outrigger_keyspace::{
     Transaction, Watch, clock::TOLERANCE,
 };
 use std::{fmt, path::Path, sync::Arc, time::Duration};
+use tokio::net::UnixStream;
 
 /// Opens the engine of the folder, unless another process has it open. Blocking; called again whenever the holder is gone.
 type Opener = dyn Fn() -> Result<Opened, Refused> + Send + Sync;
+
+/// Connects to the holder, wherever that is; called again whenever it is gone.
+type Dial = dyn Fn() -> BoxFuture<'static, Result<UnixStream, ShareError>> + Send + Sync;
 
 /// A key space that all processes with the same folder share. Either this process holds the folder, runs the engine and
 /// serves the others; or it follows, sends its requests to the holder, and takes over when the holder is gone.
@@ -86,6 +90,16 @@ impl Shared {
             Failover::start(folder, world, Some(Arc::new(move || Err(why()))), IfInUse::StandBy)
                 .await?;
         Ok(Arc::new(Self { follower, failover, is_elsewhere: true }))
+    }
+
+    /// Follows a holder that has no folder: `dial` gives a stream to its [`Server`](crate::Server). Calls wait while `dial` fails, or
+    /// fail at once if it says [`ShareError::Denied`]. It is called again at once, so it should wait before it fails.
+    pub fn dialling(
+        world: &Arc<dyn World>,
+        dial: impl Fn() -> BoxFuture<'static, Result<UnixStream, ShareError>> + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let (follower, failover) = Failover::dialling(Box::new(dial), world);
+        Arc::new(Self { follower, failover, is_elsewhere: true })
     }
 
     /// Makes a new connection for all further calls, because the proxy now leads to another host. Snapshots cannot move, so
