@@ -32,6 +32,7 @@ mod holder;
 mod import;
 mod latest;
 mod origin;
+mod peek;
 mod pool;
 mod readers;
 mod replication;
@@ -41,6 +42,7 @@ mod standbys;
 pub use error::OpenError;
 pub use holder::has_store;
 pub use import::{ImportError, ImportMark, import};
+pub use peek::{PeekError, peek};
 pub use replication::{Replication, Standby};
 pub use standbys::{STANDBY_INTERVAL, announce_standby, has_standby, read_as_standby};
 
