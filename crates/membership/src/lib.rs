@@ -13,6 +13,7 @@
 //! | [`peers`] | announces this process, makes the apps of the others callable, and decides in `peers/liveness.rs` which are down |
 //! | [`cluster`] | founds or joins a cluster, and serves the port of its node |
 //! | [`remote`] | carries the sockets of a data folder to other hosts, over mutual TLS |
+//! | [`shared_stores`] | further stores, each held by one runtime and reached by the others |
 //! | [`sockets`] | the sockets in a data folder |
 //! | [`cluster_file`] | what a data folder knows of its cluster |
 //! | [`locations`] | the IP addresses of a cluster's nodes, for when DNS is out of date |
@@ -30,4 +31,5 @@ mod guests;
 pub mod locations;
 pub mod peers;
 pub mod remote;
+pub mod shared_stores;
 pub mod sockets;

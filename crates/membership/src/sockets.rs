@@ -12,7 +12,7 @@
 
 use http::{Request, StatusCode, header};
 use http_body_util::Empty;
-use hyper::{body::Bytes, client::conn::http1};
+use hyper::{body::Bytes, client::conn::http1, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use outrigger_engine_remote::SocketPath;
 use outrigger_events::Connection;
@@ -253,6 +253,18 @@ impl PeerSockets {
 /// Connects to `socket` and upgrades the connection to `protocol`. Fails with `Unsupported` if the other process
 /// rejects the upgrade, as one of another version does.
 pub async fn connect(socket: &Path, protocol: &'static str) -> io::Result<impl Connection + use<>> {
+    upgrade(socket, protocol).await.map(TokioIo::new)
+}
+
+/// Like [`connect`], but returns the socket itself. In `protocol`, this side must speak first.
+pub(crate) async fn connect_bare(socket: &Path, protocol: &'static str) -> io::Result<UnixStream> {
+    match upgrade(socket, protocol).await?.downcast::<TokioIo<UnixStream>>() {
+        Ok(parts) if parts.read_buf.is_empty() => Ok(parts.io.into_inner()),
+        _ => Err(io::Error::other("the other process has spoken first")),
+    }
+}
+
+async fn upgrade(socket: &Path, protocol: &'static str) -> io::Result<Upgraded> {
     let stream = TokioIo::new(UnixStream::connect(socket).await?);
     let (mut sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
     let request = Request::get("/")
@@ -271,7 +283,7 @@ pub async fn connect(socket: &Path, protocol: &'static str) -> io::Result<impl C
         hyper::upgrade::on(response).await.map_err(io::Error::other)
     };
     let (upgraded, _) = tokio::join!(upgraded, connection.with_upgrades());
-    upgraded.map(TokioIo::new)
+    upgraded
 }
 
 #[cfg(test)]

@@ -6,21 +6,21 @@
 //!                                                                               `--> closed: they are relayed
 //! ```
 
-use super::process::ThisProcess;
+use super::{
+    process::ThisProcess,
+    tunnels::{PeerTunnels, route_to},
+};
 use crate::{remote::RemoteStore, sockets::RefusedSockets};
 use futures_util::FutureExt;
-use outrigger_calls::{DirectRoute, PeerAddress};
+use outrigger_calls::DirectRoute;
 use outrigger_coordination::{Instance, RegisteredProcess};
-use outrigger_identity::{HostCredential, Revocations};
+use outrigger_identity::Revocations;
 use outrigger_kernel::{Deadline, World};
 use outrigger_keyspace::Space;
-use outrigger_namespaces::process_name;
-use outrigger_server::{Listener, serve_direct};
-use outrigger_settings::cluster::host_and_port;
+use outrigger_server::{Listener, serve_direct_with};
 use socket2::Socket;
 use std::{
     collections::HashMap,
-    future::ready,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
@@ -59,7 +59,7 @@ pub(super) struct DirectCalls {
     /// The hosts that are no longer admitted, neither as callers nor as callees.
     revocations: Arc<Revocations>,
     is_following: bool,
-    refused_sockets: Arc<RefusedSockets>,
+    tunnels: Arc<PeerTunnels>,
     stop: CancellationToken,
     serving: TaskTracker,
     world: Arc<dyn World>,
@@ -78,7 +78,7 @@ impl DirectCalls {
         settings: DirectPort,
         held_port: Option<Socket>,
         space: Space,
-        refused_sockets: Arc<RefusedSockets>,
+        tunnels: Arc<PeerTunnels>,
         stop: CancellationToken,
         serving: TaskTracker,
         world: Arc<dyn World>,
@@ -90,7 +90,7 @@ impl DirectCalls {
             routes: HashMap::new(),
             revocations: Revocations::new(space),
             is_following: false,
-            refused_sockets,
+            tunnels,
             stop,
             serving,
             world,
@@ -119,8 +119,9 @@ impl DirectCalls {
                 let listener = Listener::Tcp(listener);
                 let world = Arc::clone(&self.world);
                 let stop = self.stop.clone();
-                let serving = serve_direct(
+                let serving = serve_direct_with(
                     process.relay(),
+                    self.tunnels.handler(Arc::clone(&process.protocols)),
                     (callers, Arc::clone(&self.revocations), &own.id),
                     world,
                     listener,
@@ -144,6 +145,7 @@ impl DirectCalls {
                 None => format!("{host}:{port}"),
             };
         }
+        self.tunnels.go_direct(own, &self.revocations);
     }
 
     fn follow_revocations(&mut self, store: &RemoteStore) {
@@ -180,23 +182,8 @@ impl DirectCalls {
     }
 
     fn open_route(&self, process: &str, address: &str, store: &RemoteStore) -> ProbedRoute {
-        let revocations = Arc::clone(&self.revocations);
-        let workload = store.direct.callers.workload.clone();
-        let callee = process.to_owned();
-        let tls = store.direct.client.until(move |chain| {
-            // On Kubernetes, the address of a pod that is gone passes to a pod of any namespace.
-            let host = chain.first().and_then(|leaf| HostCredential::of(leaf));
-            if let Some(bound) = host.as_ref().and_then(HostCredential::namespace)
-                && !process_name::is_of(&callee, bound)
-            {
-                return ready(format!("a host of the namespace {bound} has that address")).boxed();
-            }
-            revocations.refused(chain, workload.as_ref()).map(|refused| refused.to_string()).boxed()
-        });
-
-        let (host, port) = host_and_port(address);
-        let route = DirectRoute::new(PeerAddress { host, port }, tls, Arc::clone(&self.world));
-        let refused_sockets = Arc::clone(&self.refused_sockets);
+        let route = route_to(process, address, store, &self.revocations, &self.world);
+        let refused_sockets = Arc::clone(&self.tunnels.routes.refused);
         let world = Arc::clone(&self.world);
         let probing = keep_probing(Arc::clone(&route), process.to_owned(), refused_sockets, world);
         let removed = self.stop.child_token();

@@ -17,6 +17,7 @@
 //! | `liveness.rs`, `heartbeats.rs` | whether another process is suspected, given up or gone |
 //! | `members.rs`, `neighbours.rs` | the registry, and the channels to the apps in it |
 //! | `routes.rs`, `direct.rs` | the ways to a process: a socket, and between hosts a port of its own |
+//! | `tunnels.rs` | a stream to a process, by the best of those ways |
 //! | `socket_server.rs`, `forwarding.rs`, `relay_drain.rs` | what this process serves at its socket |
 //! | `subscriptions.rs`, `resumable.rs` | the connections of consumer groups |
 //! | `process.rs` | what all this needs of the runtime |
@@ -36,11 +37,14 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod tunnels;
 
 pub use direct::DirectPort;
 pub use heartbeats::{Heartbeats, local_instance};
 pub use process::{LocalApps, OwnRange, Protocols, ThisProcess};
 pub use socket_server::serve_commands;
+pub use tunnels::STORE_PROTOCOL;
+pub(crate) use tunnels::{Location, PeerTunnels};
 
 use crate::{
     remote::{RemoteStore, Served, StoreServer},
@@ -102,6 +106,7 @@ pub struct PeerProcesses {
     data: PathBuf,
     range: OwnRange,
     routes: Arc<Routes>,
+    pub(crate) tunnels: Arc<PeerTunnels>,
     liveness: Arc<Liveness>,
     direct_port: DirectPort,
     /// The sockets: bound when the engine is opened, served from [`Self::begin`] on.
@@ -131,7 +136,9 @@ impl PeerProcesses {
         let name = process_name::new(range.sole_namespace.as_deref(), world.random());
         let routes = Routes::new(data, name, settings.credentials, Arc::clone(&world));
         let liveness = Liveness::new(Arc::clone(&routes), Arc::clone(&world));
+        let stop = CancellationToken::new();
         Arc::new(Self {
+            tunnels: PeerTunnels::new(Arc::clone(&routes), range.clone(), stop.clone(), Arc::clone(&world)),
             heartbeats: Heartbeats::new(
                 Arc::clone(&routes),
                 Arc::clone(&liveness),
@@ -153,7 +160,7 @@ impl PeerProcesses {
             held_port: Mutex::default(),
             changed: Arc::default(),
             store_server: OnceLock::new(),
-            stop: CancellationToken::new(),
+            stop,
             serving: TaskTracker::new(),
             registry: Mutex::default(),
             world,
@@ -335,7 +342,7 @@ impl PeerProcesses {
             self.direct_port.clone(),
             self.held_port.lock().take(),
             space.whole(),
-            Arc::clone(&self.routes.refused),
+            Arc::clone(&self.tunnels),
             self.stop.clone(),
             self.serving.clone(),
             Arc::clone(&self.world),

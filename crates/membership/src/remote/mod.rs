@@ -41,7 +41,7 @@ mod moves;
 mod protocol;
 mod renewal;
 mod server;
-mod streams;
+pub(crate) mod streams;
 mod token;
 
 pub(crate) use client::RemoteStore;

@@ -37,7 +37,7 @@ pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 /// The bytes read from `socket`, until `stop`. A reset, which says that the peer has left data unread, is a plain end: an error
 /// would overtake the peer's last bytes on their way to the other host.
-pub(super) fn read(
+pub(crate) fn read(
     socket: OwnedReadHalf,
     stop: &CancellationToken,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static + use<> {
@@ -48,7 +48,7 @@ pub(super) fn read(
 }
 
 /// A body that streams `pieces`.
-pub(super) fn body_of(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+pub(crate) fn body_of(pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     body::streamed(StreamBody::new(pieces.map_ok(Frame::data)))
 }
 
@@ -58,7 +58,7 @@ pub(super) fn queued(records: mpsc::Receiver<Bytes>) -> Body {
 }
 
 /// Writes the body `from` to `to`, passing each piece through `admit`, and then shuts down the writer.
-pub(super) async fn write(
+pub(crate) async fn write(
     mut from: impl BorrowMut<Body>,
     mut to: impl AsyncWrite + Unpin,
     mut admit: impl FnMut(Bytes) -> io::Result<Bytes>,
