@@ -1,6 +1,6 @@
 //! A node that only looks at its store, and plans what other resources would change: for `outrigger check --plan`.
 
-use crate::{Node, components, other_runtimes::Others, resources};
+use crate::{Node, components, other_runtimes::Others, resources, workflow_stores::Proposal};
 use outrigger_changes::{
     Plan,
     review::{self, Outside},
@@ -31,6 +31,8 @@ impl Node {
         let (configuration, _) = resources::configuration(self, app)?;
         let loaded = self.resources.read(&app.resources);
         let built = Box::pin(components::build(self, app, &configuration, &loaded, None)).await?;
+        let new = &built.components;
+        Proposal { node: self, app, loaded: &loaded, new, old: None }.admit().await?;
         let mut moves = Vec::new();
         for unrecorded in &built.unrecorded {
             moves.extend(Box::pin(unrecorded.preview(self)).await?);

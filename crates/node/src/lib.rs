@@ -13,7 +13,7 @@
 //! |---|---|
 //! | open the store | `start/`, with `engines/`; `home` and `namespace` find this process's range of it |
 //! | add each app | `start/app.rs` reads its `resources`, or chooses its `pod_resources/` from the `feed/`, builds its `components/` from the `blocks/`, and makes its `sidecar/` |
-//! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials`; `consul` registers the apps |
+//! | meet other runtimes | `peers` joins the crate `membership`, and `identity` and `pod_identity` join `credentials`; `consul` registers the apps; `workflow_stores` reaches the stores beside the main one |
 //! | run | `routing` between apps, `backups`, the `console`, `reports` and `notices`; `topic_tail` and `stop_request` answer on the `command_socket` |
 //! | change | `reload` follows files and the `feed`; `check/` looks at them first, and `changes` and `dry_run` ask the planner, with answers from the `siblings` |
 //! | stop | `shutdown` |
@@ -62,6 +62,7 @@ pub mod state_stores;
 pub mod stop_request;
 mod store_readiness;
 pub mod topic_tail;
+mod workflow_stores;
 
 pub use blocks::BLOCKS;
 pub use components::gateway::route_table;
@@ -87,6 +88,7 @@ use outrigger_credentials::apps::Identities;
 use outrigger_events::{AnyBroker, api::PubsubComponent};
 use outrigger_kernel::World;
 use outrigger_keyspace::Space;
+use outrigger_membership::shared_stores::SharedStores;
 use outrigger_resources::NameResolution;
 use outrigger_server::{
     BodyMemory, Host, Shutdown, metrics::Metrics, middleware::MiddlewareContext,
@@ -134,6 +136,8 @@ pub struct Node {
     identities: OnceLock<Identities>,
     /// Where other hosts call them.
     peer_listener: OnceLock<SocketAddr>,
+    /// The stores of workflows, once the main store is open.
+    shared_stores: OnceLock<Arc<SharedStores>>,
     /// The pluggable components of this machine.
     sockets: Sockets,
     /// Cancelled before the store is closed, which is no outage. It also stops the console.

@@ -2,11 +2,11 @@
 
 pub use outrigger_membership::{peers::running, sockets::connect};
 
-use crate::{Node, siblings, stop_request, topic_tail};
+use crate::{Node, siblings, stop_request, topic_tail, workflow_stores};
 use outrigger_coordination::App;
 use outrigger_events::Broker;
 use outrigger_locks::api::LockComponent;
-use outrigger_membership::peers::{LocalApps, ThisProcess};
+use outrigger_membership::peers::{LocalApps, STORE_PROTOCOL, ThisProcess};
 use outrigger_server::{Host, Upgrade};
 use std::sync::{Arc, Weak};
 
@@ -42,6 +42,7 @@ fn handler(node: Weak<Node>, protocol: &str) -> Option<Upgrade> {
         topic_tail::PROTOCOL => topic_tail::serve,
         siblings::PROTOCOL => siblings::serve,
         stop_request::PROTOCOL => stop_request::serve,
+        STORE_PROTOCOL => workflow_stores::serve,
         _ => return None,
     };
     Some(Box::new(move |stream| serve(node, stream)))

@@ -17,6 +17,7 @@ use super::{
     check::refuse_errors,
     components::{self, backend::is_late_addition, plugged::Plugged},
     resources::Loaded,
+    workflow_stores::Proposal,
 };
 use change::Change;
 use notify::{RecommendedWatcher, RecursiveMode, Watcher};
@@ -455,6 +456,8 @@ async fn prepare(
     let mut built = Box::pin(building).await?;
     let referred = FilesVersion::of(&referred_files(&built.components));
     let queues = Box::pin(change.admit_components(&built.components)).await?;
+    let new = &built.components;
+    Proposal { node, app, loaded: &loaded, new, old: Some(&*previous) }.admit().await?;
     components::moves::record_external(node, &built.unrecorded, node.occasion_of_reload()).await?;
     built.issues.extend(issues);
     Ok(Prepared { loaded, configuration, built, referred, queues })

@@ -17,6 +17,8 @@ const HEALTH_POLL: Duration = Duration::from_millis(50);
 const CALLS_POLL: Duration = Duration::from_millis(10);
 /// The least time that an app gets to stop, even if the grace period is used up.
 const APP_STOP_MIN: Duration = Duration::from_millis(500);
+/// The least time to hand over the stores of workflows. Without that, they would pause until their claims expire.
+const HANDOVER_MIN: Duration = Duration::from_secs(3);
 
 impl Node {
     /// Waits until the store has failed permanently, and returns the reason. Meanwhile logs changes of the data
@@ -151,6 +153,10 @@ impl Node {
 
     /// Leaves the registry, closes the store, and last stops the companion.
     pub async fn close_store(&self, within: Duration) {
+        // First, since the next holder is found through the main store.
+        if let Some(stores) = self.shared_stores.get() {
+            stores.close(within.max(HANDOVER_MIN)).await;
+        }
         self.closing.cancel();
         if let Some(peers) = self.engines.peers() {
             peers.withdraw().await;

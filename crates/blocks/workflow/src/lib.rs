@@ -101,13 +101,13 @@ pub use hub::{Action, Observer, Retention, Reuse};
 pub use index::Filter;
 pub use names::EngineName;
 pub use partitions::{
-    ChangeError, StoreAccess, StoreState, StoresStatus, TransferStatus, WrongStore, check_store,
+    ChangeError, STORE_HOLDERS, StoreAccess, StoreState, StoresStatus, TransferStatus, WrongStore, added_stores, check_store, identifying_ranges, name_of_store,
 };
 pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};
 pub use retry::{Retried, Retry, RetryError};
 pub use search::{Count, Matches};
 pub use tables::{ANNOUNCEMENTS, Announcement};
 pub use time::{micros, timestamp};
-pub use vault::StoreAddress;
+pub use vault::{StoreAddress, store_addresses};
 pub use workers::{Limit, Limits, TurnRequest, WORKER_CONCURRENCY, Work, WorkItem, WorkStream};
 pub use workflows::Workflows;

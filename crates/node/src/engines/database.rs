@@ -3,11 +3,12 @@
 use super::{Engines, block_on, database_seal};
 use outrigger_connectors::postgres;
 use outrigger_credentials::seal_file;
-use outrigger_engine_postgres::{self as postgres_engine, Postgres};
+use outrigger_engine_postgres::{self as postgres_engine, PeekError, Postgres};
 use outrigger_engine_remote::{Opened as Engine, Refused, ShareError, Shared};
-use outrigger_kernel::{World, markers::Marker};
-use outrigger_keyspace::Space;
+use outrigger_kernel::{Deadline, World, markers::Marker, within};
+use outrigger_keyspace::{Space, Write, memory::Memory};
 use outrigger_settings::node::{IdentitySource, NodeSettings, StoreDatabase};
+use outrigger_workflow::{identifying_ranges, name_of_store};
 use parking_lot::Mutex;
 use std::{
     fs::DirBuilder,
@@ -22,6 +23,8 @@ use std::{
 
 /// Delay after a failed attempt to claim the database.
 const CLAIM_PAUSE: Duration = Duration::from_millis(500);
+/// How long the start waits to learn what a database is used for.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a process with these settings uses the certificate authority in the store.
 pub(super) fn needs_seal(settings: &NodeSettings) -> bool {
@@ -42,6 +45,7 @@ impl Engines {
     ) -> Result<Arc<Shared>, ShareError> {
         let server =
             postgres::Server::read(url).map_err(|error| ShareError::Failed(error.into()))?;
+        refuse_workflow_store(&server, &self.host).await?;
         let world = Arc::clone(&self.host);
         let has_started = Arc::new(AtomicBool::new(false));
         let started = Arc::clone(&has_started);
@@ -99,6 +103,7 @@ pub(super) async fn claim(
     if !has_store.map_err(|error| ShareError::Failed(error.into()))? {
         return Err(ShareError::Failed(format!("there is no data in {}", server.place()).into()));
     }
+    refuse_workflow_store(&server, &world).await?;
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -129,11 +134,10 @@ async fn open_postgres(
     has_started: bool,
     world: &Arc<dyn World>,
 ) -> Result<Engine, Refused> {
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let name = format!("process {} of the host {}", std::process::id(), host.display());
+    let name = holder_name();
     let connect = connector(server, world);
-    let opened = Postgres::open_with_server_time(connect, &name, Arc::clone(world)).await;
-    let engine = match opened {
+    let claimed = Postgres::open_with_server_time(connect, &name, Arc::clone(world)).await;
+    let engine = match claimed {
         Ok(engine) => engine,
         Err(error) => {
             // The current claim may belong to a killed process, and expire soon.
@@ -155,14 +159,54 @@ async fn open_postgres(
         }
     };
 
+    Ok(super::governed::governed(opened(engine), None, world))
+}
+
+/// What others are told about this process when it holds a database.
+pub(super) fn holder_name() -> String {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    format!("process {} of the host {}", std::process::id(), host.display())
+}
+
+pub(super) fn opened(engine: Arc<Postgres>) -> Engine {
     let failing = Arc::clone(&engine);
     let closed = Arc::clone(&engine);
-    let engine = Engine {
+    Engine {
         engine,
         failure: Box::pin(async move { failing.failure().await }),
         close: Box::new(move || Box::pin(async move { closed.close().await })),
+    }
+}
+
+/// A copy of the few rows that tell whose store of workflows a database is, if any. It does not claim the database.
+pub(super) async fn excerpt(
+    connect: &postgres_engine::Connect,
+    world: &Arc<dyn World>,
+) -> Result<Space, PeekError> {
+    let entries = postgres_engine::peek(connect, &**world, &identifying_ranges()).await?;
+    let copy = Space::new(Memory::new(Arc::clone(world)), Arc::clone(world));
+    for (key, value) in entries {
+        let written = copy.write(vec![Write::Put { key, value, expires_at: None }]).await;
+        written.map_err(|error| PeekError::Unavailable(error.to_string()))?;
+    }
+    Ok(copy)
+}
+
+/// Fails if the database is a store of workflows. Other faults show when it is claimed.
+async fn refuse_workflow_store(
+    server: &postgres::Server,
+    world: &Arc<dyn World>,
+) -> Result<(), ShareError> {
+    let looking = async {
+        let excerpt = excerpt(&connector(server, world), world).await.ok()?;
+        name_of_store(&excerpt).await.ok()?
     };
-    Ok(super::governed::governed(engine, None, world))
+    match within(&**world, Deadline::after(&**world, LOOK_TIMEOUT), Box::pin(looking)).await {
+        Ok(Some((app, name))) => Err(ShareError::Failed(
+            format!("{} is the workflow store {name:?} of the app {app}", server.place()).into(),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Finds the seal key of the database for `folder`. Without one, a standby that `checks_seal` releases the database: it could serve no

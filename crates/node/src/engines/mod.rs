@@ -14,6 +14,11 @@ mod giving_way;
 mod governed;
 mod read_only;
 mod reports;
+#[cfg(feature = "postgres")]
+mod workflow_database;
+
+#[cfg(feature = "postgres")]
+pub(crate) use workflow_database::WorkflowDatabase;
 
 use super::{deleted_folder::failing_if_deleted, home::Home, served_externally::ServedExternally};
 use crate::{BLOCKS, api_server};

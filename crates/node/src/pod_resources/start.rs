@@ -13,6 +13,7 @@ use crate::{
         receive,
     },
     siblings::{Question, Siblings},
+    workflow_stores::Proposal,
 };
 use futures_util::future::join_all;
 use outrigger_changes::{
@@ -96,7 +97,10 @@ impl Starter<'_> {
         let built =
             Box::pin(components::build(node, app, &staged.configuration, &staged.loaded, None))
                 .await;
-        Ok((staged, built.map_err(|error| feed.rejection(error))?))
+        let built = built.map_err(|error| feed.rejection(error))?;
+        let proposal = Proposal { node, app, loaded: &staged.loaded, new: &built.components, old: None };
+        proposal.admit().await.map_err(|error| feed.rejection(error))?;
+        Ok((staged, built))
     }
 
     async fn start(&mut self, choice: &mut Choice<'_>) -> Result<(Staged, Built), Rejection> {

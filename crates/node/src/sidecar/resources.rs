@@ -83,6 +83,7 @@ impl Sidecar {
         // The restrictions come first, so that a new component is never there without them.
         self.host.configuration.store(configuration);
         self.host.use_components(Arc::new(components));
+        node.use_workflow_stores(&self.host);
         let mut state = self.state();
         state.unresolved = unresolved;
         state.endpoints = built.endpoints;

@@ -7,6 +7,7 @@ use crate::{
     other_runtimes::Others,
     pod_resources::{self, Staged},
     resources,
+    workflow_stores::Proposal,
 };
 use futures_util::future::join_all;
 use http::{HeaderName, HeaderValue};
@@ -75,7 +76,16 @@ pub(super) async fn start(
 
     // Cannot fail: the host is new.
     drop(host.registry.set(node.registry_view()));
-    Box::pin(admit_start(node, &host, &built.components)).await?;
+    let admit_stores = async {
+        // A pod has chosen its resources by that.
+        if node.feed().is_some() {
+            return Ok(());
+        }
+        let new = &built.components;
+        Proposal { node, app: &settings, loaded: &loaded, new, old: None }.admit().await
+    };
+    // Together, since each waits for a store that is down.
+    tokio::try_join!(Box::pin(admit_start(node, &host, &built.components)), admit_stores)?;
     moves::record_external(node, &built.unrecorded, Occasion::Start).await?;
 
     let sidecar = Sidecar::new(node, index, settings, host, listeners.ports.clone(), channel);

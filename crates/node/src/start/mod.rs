@@ -75,6 +75,7 @@ impl Node {
             registered: watch::Sender::new(world.wall().0),
             identities: OnceLock::new(),
             peer_listener: OnceLock::new(),
+            shared_stores: OnceLock::new(),
             put_on_hold: CancellationToken::new(),
             closing: CancellationToken::new(),
             sockets: Sockets::new(environment.get(FOLDER_VARIABLE), Arc::clone(&world)),

@@ -10,6 +10,7 @@ use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
     Corrupt, Direction, KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Tx,
 };
+use outrigger_work::Scan;
 
 /// Why the database at a store's address cannot be used as that store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,7 +78,32 @@ pub async fn check_store(
     check(map.as_ref(), app, name, &*store.snapshot(Level::Linearizable).await?).await
 }
 
-/// The same with the app's map, if it has one.
+/// [`check_store`] and [`name_of_store`] need only the first row of each of these ranges of a database.
+#[must_use]
+pub fn identifying_ranges() -> [KeyRange; 2] {
+    [GUARDS.range(&()), KeyRange::all()]
+}
+
+/// The app and the name of the store that `space` is; `None` for a main store, or an empty one.
+///
+/// # Errors
+/// When it cannot be read.
+pub async fn name_of_store(space: &Space) -> Result<Option<(StorageName, String)>, StoreFault> {
+    let snapshot = space.snapshot(Level::Linearizable).await?;
+    let first = Scan::new(&*snapshot, &GUARDS, GUARDS.range(&())).next().await?;
+    Ok(first.filter(|row| !row.value.name.is_empty()).map(|row| (row.key.0, row.value.name)))
+}
+
+/// The names of the stores that have been added to `app`, whose main store is `main`.
+///
+/// # Errors
+/// When that cannot be read.
+pub async fn added_stores(main: &Space, app: &StorageName) -> Result<Vec<String>, StoreFault> {
+    let guard = read(&*main.snapshot(Level::Linearizable).await?, app).await?;
+    Ok(guard.into_iter().flat_map(|guard| guard.map.stores).map(|store| store.name).collect())
+}
+
+/// [`check_store`] with the app's map, if it has one.
 pub(super) async fn check(
     map: Option<&Map>,
     app: &StorageName,

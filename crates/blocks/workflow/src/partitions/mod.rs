@@ -43,10 +43,11 @@ mod watch;
 pub use change::{ChangeError, StoreState, StoresStatus, TransferStatus};
 pub(crate) use directory::Directory;
 pub use directory::StoreAccess;
-pub use guard::{WrongStore, check_store};
+pub use guard::{WrongStore, added_stores, check_store, identifying_ranges, name_of_store};
 pub(crate) use layout::{Partition, slot_of_partition};
 pub(crate) use map::PARTITIONS;
 pub(crate) use snapshot::Skipped;
+pub use tables::STORE_HOLDERS;
 pub(crate) use tables::{OWNERS, Owner};
 
 use futures_util::future::join_all;

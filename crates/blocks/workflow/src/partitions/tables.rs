@@ -8,6 +8,7 @@
 //! | `0x0673` | destination, source | [`Received`]: the last parcel that was applied. The row belongs to the destination |
 //! | `0x0674` | app, transfer, stamp | [`Changed`]: in the source of a transfer, the keys of one commit |
 //! | `0x0675` | app | [`Intake`]: in the target of a transfer, how far the copy is |
+//! | `0x067f` | app, store | in the main store, which runtime holds the store; see [`STORE_HOLDERS`] |
 //!
 //! A source or destination is an app and the number of a partition. The number after the last stands for the main store, and comes
 //! with the app of the other end.
@@ -26,6 +27,8 @@ pub(super) const RECEIVED: Table<(StorageName, u32, StorageName, u32), Received>
     Table::new(0x0673);
 pub(super) const CHANGES: Table<(StorageName, u64, Stamp), Changed> = Table::new(0x0674);
 pub(super) const INTAKES: Table<(StorageName,), Intake> = Table::new(0x0675);
+/// The number of a table that is left to the [`StoreAccess`](super::StoreAccess). Its keys begin with an app.
+pub const STORE_HOLDERS: u16 = 0x067f;
 
 /// What a store knows about the partitions of an app.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -60,6 +60,12 @@ impl Storage {
     }
 }
 
+/// The stores that an app with these components names for its workflows, by name.
+#[must_use]
+pub fn store_addresses(components: &Components) -> BTreeMap<String, StoreAddress> {
+    Storage::of(components).stores.clone()
+}
+
 /// Builds the component, which has one of these `types`.
 pub(crate) struct StorageFactory {
     pub(crate) types: &'static [&'static str],

@@ -32,6 +32,7 @@ mod view;
 
 pub use addresses::StoreAddress;
 pub(crate) use bucket::{ArchiveTask, Object, pointer_to};
+pub use component::store_addresses;
 pub(crate) use component::{Archive, Storage, StorageFactory};
 pub(crate) use error::{Lack, VaultError, reason};
 pub(crate) use payload::{ENCRYPTED_TABLES, Form};
