@@ -117,8 +117,9 @@ pub use host::{
 pub use listener::{
     BrowserRequests, Client, ClientRequests, DirectCallers, HOST_KEEP_ALIVE, HOST_PING, KeepAlive,
     Listener, REFUSAL_CONNECTION_MAX, REFUSAL_HEADER, RawConnection, SniResolver, SniTarget,
-    StoreRequests, Tunnels, Upgrade, Upgrades, Upgrading, refuse_host, serve_browsers, serve_clients,
-    serve_direct, serve_direct_with, serve_grpc, serve_guest, serve_hosts, serve_http, serve_metrics, serve_peers,
+    StoreRequests, Tunnels, Upgrade, Upgrades, Upgrading, refuse_host, serve_browsers,
+    serve_clients, serve_direct, serve_direct_with, serve_grpc, serve_guest, serve_hosts,
+    serve_http, serve_metrics, serve_peers,
 };
 pub use outrigger_calls::RareHeaders;
 pub use peer_status::HostStatus;

@@ -101,7 +101,8 @@ pub use hub::{Action, Observer, Retention, Reuse};
 pub use index::Filter;
 pub use names::EngineName;
 pub use partitions::{
-    ChangeError, STORE_HOLDERS, StoreAccess, StoreState, StoresStatus, TransferStatus, WrongStore, added_stores, check_store, identifying_ranges, name_of_store,
+    ChangeError, STORE_HOLDERS, StoreAccess, StoreState, StoresStatus, TransferStatus, WrongStore,
+    added_stores, check_store, identifying_ranges, name_of_store,
 };
 pub use record::{Claim, Destination, Instance, Offer, PendingTimer, Repair, Replacement, Summary};
 pub use retry::{Retried, Retry, RetryError};

@@ -69,7 +69,15 @@ impl Server {
     ) -> Self {
         let draining = watch::channel(false).0;
         let busy = Arc::new(watch::channel(0).0);
-        Self { engine, world, draining, busy, connections: Arc::default(), connections_max: CONNECTIONS_MAX, departures }
+        Self {
+            engine,
+            world,
+            draining,
+            busy,
+            connections: Arc::default(),
+            connections_max: CONNECTIONS_MAX,
+            departures,
+        }
     }
 
     /// The same server with another limit of connections.
@@ -103,7 +111,8 @@ impl Server {
         }
 
         let other_connections = self.connections.fetch_add(1, Ordering::SeqCst);
-        let reached_limit = (other_connections >= self.connections_max).then_some(self.connections_max);
+        let reached_limit =
+            (other_connections >= self.connections_max).then_some(self.connections_max);
         let connections = self.connections.clone();
         let departures = self.departures.clone();
         let ended = OnDrop(move || {
@@ -151,8 +160,7 @@ async fn serve_client(
     let timeout = Deadline::after(world, HANDSHAKE_TIMEOUT);
     within(world, timeout, greet(&mut stream)).await.map_err(io::Error::other)??;
     if let Some(limit) = reached_limit {
-        let why =
-            format!("the data folder has {limit} connections, and more are refused");
+        let why = format!("the data folder has {limit} connections, and more are refused");
         let mut refusal = Vec::new();
         wire::frame(&mut refusal, |out| Response::Refused { why }.put(out));
         return stream.write_all(&refusal).await;

@@ -138,7 +138,12 @@ impl PeerProcesses {
         let liveness = Liveness::new(Arc::clone(&routes), Arc::clone(&world));
         let stop = CancellationToken::new();
         Arc::new(Self {
-            tunnels: PeerTunnels::new(Arc::clone(&routes), range.clone(), stop.clone(), Arc::clone(&world)),
+            tunnels: PeerTunnels::new(
+                Arc::clone(&routes),
+                range.clone(),
+                stop.clone(),
+                Arc::clone(&world),
+            ),
             heartbeats: Heartbeats::new(
                 Arc::clone(&routes),
                 Arc::clone(&liveness),

@@ -57,7 +57,8 @@ impl Holding {
     /// The turn, unless it is over.
     pub(super) fn turn(&self, now: Wall) -> Option<&Turn> {
         // One that ends too late was taken before the clock went back.
-        let is_running = |turn: &&Turn| now.0 < turn.until_ms && turn.until_ms <= now.plus(TURN * 2).0;
+        let is_running =
+            |turn: &&Turn| now.0 < turn.until_ms && turn.until_ms <= now.plus(TURN * 2).0;
         self.turn.as_ref().filter(is_running)
     }
 

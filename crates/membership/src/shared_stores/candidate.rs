@@ -152,7 +152,8 @@ impl Candidate {
                 // With another address than the holder's, this process might switch the store to a copy of its database.
                 let may_ask = next_handover.expired(self.world().mono())
                     && row.holder.as_ref().is_some_and(|holder| holder.place == database.place());
-                let is_better = may_ask && rows.borrow().is_better_held_by(&self.name, &self.process, now);
+                let is_better =
+                    may_ask && rows.borrow().is_better_held_by(&self.name, &self.process, now);
                 is_better.then_some(Motive::Balance)
             };
 
@@ -164,7 +165,9 @@ impl Candidate {
                     let jitter = Duration::from_millis(self.world().random() % JITTER_MS_MAX);
                     self.world().sleep(jitter).await;
                     let is_outdated = rows.borrow().of(&self.name) != row;
-                    if !is_outdated && self.board.take_turn(&self.name, &self.process, row.term()).await {
+                    if !is_outdated
+                        && self.board.take_turn(&self.name, &self.process, row.term()).await
+                    {
                         return motive;
                     }
                     RETRY_PAUSE
@@ -179,12 +182,18 @@ impl Candidate {
     }
 
     /// Tries to claim the database during one turn. `None` if it has a holder.
-    async fn claim(&self, database: &dyn Database, motive: Motive) -> Result<Option<Opened>, BoxError> {
+    async fn claim(
+        &self,
+        database: &dyn Database,
+        motive: Motive,
+    ) -> Result<Option<Opened>, BoxError> {
         let Some(checked) = self.stop.run_until_cancelled(database.check()).await else {
             return Ok(None);
         };
         checked?;
-        if motive == Motive::Balance && !self.board.ask_for_handover(&self.name, &self.process).await {
+        if motive == Motive::Balance
+            && !self.board.ask_for_handover(&self.name, &self.process).await
+        {
             return Ok(None);
         }
 
@@ -197,7 +206,9 @@ impl Candidate {
                 match database.claim().await {
                     Ok(opened) => return Ok(Some(opened)),
                     // It is not held as this store, or else the board would say so by now.
-                    Err(Refused::InUse(why)) if is_last_try && row.holder.is_none() => return Err(why),
+                    Err(Refused::InUse(why)) if is_last_try && row.holder.is_none() => {
+                        return Err(why);
+                    }
                     Err(Refused::InUse(_)) => {}
                     Err(Refused::Denied(why) | Refused::Failed(why)) => return Err(why),
                 }
@@ -281,7 +292,8 @@ impl Candidate {
     async fn until_cut_off(&self, database: &dyn Database) {
         loop {
             self.world().sleep(PING_INTERVAL).await;
-            let pinged = within(self.world(), self.after(PING_INTERVAL), self.board.main.ping()).await;
+            let pinged =
+                within(self.world(), self.after(PING_INTERVAL), self.board.main.ping()).await;
             if !matches!(pinged, Ok(Ok(()))) && database.is_wanted().await {
                 return;
             }

@@ -55,13 +55,24 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    pub(super) fn new(board: Arc<Board>, name: &str, tunnels: Option<Arc<PeerTunnels>>) -> Arc<Self> {
+    pub(super) fn new(
+        board: Arc<Board>,
+        name: &str,
+        tunnels: Option<Arc<PeerTunnels>>,
+    ) -> Arc<Self> {
         let own = match &tunnels {
             Some(tunnels) => tunnels.own(),
             None => watch::channel(Location::default()).1,
         };
         let name = name.to_owned();
-        Arc::new(Self { board, name, own, tunnels, server: Mutex::default(), attempts: Mutex::default() })
+        Arc::new(Self {
+            board,
+            name,
+            own,
+            tunnels,
+            server: Mutex::default(),
+            attempts: Mutex::default(),
+        })
     }
 
     pub(super) fn server(&self) -> Option<Arc<Server>> {
@@ -161,7 +172,11 @@ impl Dialler {
     }
 
     /// A holder that is paused or cut off does not end its connections, and requests on them would wait although it has been replaced.
-    fn cut_when_outdated(self: &Arc<Self>, stream: UnixStream, route: Route) -> io::Result<UnixStream> {
+    fn cut_when_outdated(
+        self: &Arc<Self>,
+        stream: UnixStream,
+        route: Route,
+    ) -> io::Result<UnixStream> {
         let stream = stream.into_std()?;
         let socket = stream.try_clone()?;
         let dialler = Arc::clone(self);

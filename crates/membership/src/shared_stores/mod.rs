@@ -117,7 +117,8 @@ impl SharedStores {
         self.spawn_until_closed("store link", Arc::clone(&link).renew_after_failures());
         let space = Space::new(Arc::clone(&link) as _, Arc::clone(self.main.world()));
 
-        let candidate = Candidate::new(Arc::clone(&link), space.clone(), databases, self.stop.clone());
+        let candidate =
+            Candidate::new(Arc::clone(&link), space.clone(), databases, self.stop.clone());
         let running = self.candidates.track_future(Box::pin(candidate.run()));
         drop(self.world().spawn("store candidate", Box::pin(running)));
         Store { space, link }
@@ -148,7 +149,9 @@ impl SharedStores {
         self.candidates.close();
         let deadline = Deadline::after(self.world(), timeout);
         if within(self.world(), deadline, self.candidates.wait()).await.is_err() {
-            tracing::warn!("a store was not released; another runtime takes it when the claim expires");
+            tracing::warn!(
+                "a store was not released; another runtime takes it when the claim expires"
+            );
         }
     }
 

@@ -98,7 +98,8 @@ impl Starter<'_> {
             Box::pin(components::build(node, app, &staged.configuration, &staged.loaded, None))
                 .await;
         let built = built.map_err(|error| feed.rejection(error))?;
-        let proposal = Proposal { node, app, loaded: &staged.loaded, new: &built.components, old: None };
+        let proposal =
+            Proposal { node, app, loaded: &staged.loaded, new: &built.components, old: None };
         proposal.admit().await.map_err(|error| feed.rejection(error))?;
         Ok((staged, built))
     }

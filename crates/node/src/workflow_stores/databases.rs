@@ -46,7 +46,9 @@ pub(super) fn read(
     addresses: &Addresses,
 ) -> Result<BTreeMap<String, WorkflowDatabase>, Refusal> {
     let main_server = match &node.settings.data {
-        DataLocation::Database(database) if !addresses.is_empty() => Server::read(&database.url).ok(),
+        DataLocation::Database(database) if !addresses.is_empty() => {
+            Server::read(&database.url).ok()
+        }
         _ => None,
     };
 
@@ -59,7 +61,9 @@ pub(super) fn read(
             return Err(refusal(format!("{place} is the database of the main store").into()));
         }
         if let Some((other, _)) = databases.iter().find(|(_, other)| other.place() == place) {
-            return Err(refusal(format!("{place} is also the address of the store {other:?}").into()));
+            return Err(refusal(
+                format!("{place} is also the address of the store {other:?}").into(),
+            ));
         }
         databases.insert(name.clone(), database);
     }

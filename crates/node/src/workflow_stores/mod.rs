@@ -124,7 +124,8 @@ impl<'a> Proposal<'a> {
 
     /// The stores that have been added to `app`; `None` if the main store is down.
     async fn added(&self, main: &Space, app: &StorageName) -> Option<Vec<String>> {
-        let has_no_holder = self.node.engines.shared().is_some_and(|shared| shared.missing().is_some());
+        let has_no_holder =
+            self.node.engines.shared().is_some_and(|shared| shared.missing().is_some());
         if has_no_holder || main.is_unavailable() {
             return None;
         }
@@ -133,7 +134,8 @@ impl<'a> Proposal<'a> {
     }
 
     fn refusal(&self, store: &str, why: impl std::fmt::Display) -> Failure {
-        let what = format!("the workflow store {store:?} of the app {} cannot be used", self.app.id);
+        let what =
+            format!("the workflow store {store:?} of the app {} cannot be used", self.app.id);
         Failure::new("OUTR-0015", Exit::Usage, what).at(self.origin(store)).why(why)
     }
 

@@ -63,7 +63,9 @@ pub fn serve_direct_with(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let probe: Arc<str> = format!("{}{name}", DirectRoute::PROBE_PATH).into();
-    let answer = move |request| answer(Arc::clone(&relay), Arc::clone(&tunnels), Arc::clone(&probe), request);
+    let answer = move |request| {
+        answer(Arc::clone(&relay), Arc::clone(&tunnels), Arc::clone(&probe), request)
+    };
     Box::pin(async move {
         let server = Server::new(Arc::clone(&world), DRAIN, LIMITS);
         let serve = |socket, handshake| {
@@ -112,7 +114,12 @@ pub fn serve_direct_with(
     })
 }
 
-async fn answer(relay: Arc<Relay>, tunnels: Tunnels, probe: Arc<str>, request: Request<Incoming>) -> Response<Body> {
+async fn answer(
+    relay: Arc<Relay>,
+    tunnels: Tunnels,
+    probe: Arc<str>,
+    request: Request<Incoming>,
+) -> Response<Body> {
     if Relay::is_peer_request(request.headers()) {
         return relay.answer(request.map(body::streamed)).await;
     }
