@@ -6,7 +6,7 @@
 use super::{
     guard::{self, WrongStore},
     layout::{Partition, slot_of_partition},
-    map::{MAIN, Map},
+    map::{MAIN, Map, PARTITIONS},
     tables::{GUARDS, Guard},
 };
 use crate::{names::EngineName, transaction::transact};
@@ -15,7 +15,7 @@ use outrigger_keyspace::{
     Level, ReadError, Snapshot, Space, StoreFault, TransactError, Tx, Value,
     limits::TRANSACTION_AGE_MAX,
 };
-use outrigger_work::{RETRY_DELAY, Scan};
+use outrigger_work::{RETRY_DELAY, Row, Scan};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -212,6 +212,7 @@ impl Directory {
         let rows = Scan::new(&*snapshot, &GUARDS, GUARDS.range(&())).rows().await;
         let rows = rows.map_err(unreadable)?;
         let revision = snapshot.revision();
+        self.forget_deleted(&rows, revision);
         for row in rows.into_iter().filter(|row| row.value.map.is_whole()) {
             let guard = SeenGuard {
                 map: Arc::new(row.value.map),
@@ -226,6 +227,24 @@ impl Directory {
             *last = Some(Reading { began, revision });
         }
         Ok(revision)
+    }
+
+    /// Forgets the maps of apps that have been deleted, and perhaps made anew. `rows` are all maps at `revision`.
+    fn forget_deleted(&self, rows: &[Row<(StorageName,), Guard>], revision: u64) {
+        let mut deleted = Vec::new();
+        for ((app, store), guard) in &*self.guards.lock() {
+            let is_stored =
+                || rows.iter().any(|row| row.key.0 == *app && row.value.map.id == guard.map.id);
+            if *store == MAIN && guard.seen_at < revision && !is_stored() {
+                deleted.push(app.clone());
+            }
+        }
+
+        if !deleted.is_empty() {
+            self.guards.lock().retain(|(app, _), _| !deleted.contains(app));
+            self.maps
+                .send_modify(|maps| Arc::make_mut(maps).retain(|app, _| !deleted.contains(app)));
+        }
     }
 
     fn adopt(&self, app: &StorageName, map: &Arc<Map>) {
@@ -289,6 +308,16 @@ impl Directory {
             Some(store) => self.named(app, &store.name),
             None if number == MAIN => Ok(self.main.clone()),
             None => Err(ReadError::Unavailable("a store of workflows has been removed".to_owned())),
+        }
+    }
+
+    /// The store that has one end of a parcel's way.
+    pub(super) fn store_of(&self, end: &Partition) -> Result<Space, ReadError> {
+        match self.map_of(&end.app) {
+            Some(map) if end.number < PARTITIONS => {
+                self.store(&end.app, &map, map.store_of(end.number))
+            }
+            _ => Ok(self.main.clone()),
         }
     }
 

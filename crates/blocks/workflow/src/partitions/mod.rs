@@ -75,12 +75,12 @@ impl Directory {
         }
 
         let relay = |slot: Slot| {
-            let space = self.space();
+            let directory = Arc::clone(&self);
             // The last number stands for the main store.
             let numbers = (slot.number..=PARTITIONS).step_by(RELAY_SLOTS as usize);
             let sources = Vec::from_iter(numbers.map(|number| Partition::new(&app, number)));
             async move {
-                let relays = join_all(sources.iter().map(|source| relay::run(&space, source)));
+                let relays = join_all(sources.iter().map(|source| relay::run(&directory, source)));
                 slot.draining.run_until_cancelled(relays).await;
             }
         };

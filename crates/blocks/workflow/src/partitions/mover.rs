@@ -4,7 +4,7 @@
 use super::{
     copy::{self, Copied},
     directory::{ANNOUNCED_AFTER, Directory},
-    map::{Map, Transfer},
+    map::{MAIN, Map, Transfer},
     sweep::sweep,
 };
 use outrigger_kernel::StorageName;
@@ -26,6 +26,10 @@ pub(super) async fn run(directory: &Arc<Directory>, app: &StorageName) {
 async fn advance(directory: &Arc<Directory>, app: &StorageName) -> Result<(), StoreFault> {
     directory.until_mapped(app).await;
     let Some(map) = directory.map_of(app) else { return Ok(()) };
+    if directory.seen_guard(app, MAIN).is_some_and(|guard| guard.map.version < map.version) {
+        // The main store has been restored, and another has shown the newer map.
+        directory.spread(app, &map, MAIN).await?;
+    }
     let mover = Mover { directory, app, map: &map };
 
     let next = tokio::select! {

@@ -1,5 +1,8 @@
 //! Delivers parcels. One commit of the destination applies some, and remembers the last; a later one of the source deletes them.
 //! So any number of processes may deliver the same parcels, and stop at any moment.
+//!
+//! Each of these commits waits until the clock of its store has reached the time of the commit before it. Stores that are restored to one
+//! time therefore agree: no parcel has arrived that was not sent, and none is deleted that has not arrived.
 
 use super::{
     directory::Directory,
@@ -12,15 +15,18 @@ use outrigger_keyspace::{
     KeyRange, Level, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, planted::Bug, until_done};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// The most parcels in one commit.
 const BATCH: Limit = Limit { rows: 256, bytes: 1 << 20 };
+/// A clock that is further behind another is wrong, and messages do not wait for it.
+const SKEW_MAX: Duration = Duration::from_secs(1);
 /// What the log calls this work.
 const WORK: &str = "messages between workflows";
 
 /// Delivers the parcels of `source` as they come. A destination that is down does not hold up the others. It never ends.
-pub(super) async fn run(space: &Space, source: &Partition) {
+pub(super) async fn run(directory: &Arc<Directory>, source: &Partition) {
+    let space = &directory.space();
     let world = &**space.world();
     let mut changes = space.watch(OUTBOX.range(&(source.app.clone(), source.number)));
     let mut busy = BTreeSet::new();
@@ -47,7 +53,7 @@ pub(super) async fn run(space: &Space, source: &Partition) {
         for destination in found.into_iter().flatten() {
             if busy.insert(destination.clone()) {
                 deliveries.push(async move {
-                    until_done(world, WORK, || deliver(space, source, &destination)).await;
+                    until_done(world, WORK, || deliver(directory, source, &destination)).await;
                     destination
                 });
             }
@@ -81,10 +87,11 @@ fn parcels(source: &Partition, destination: &Partition) -> KeyRange {
 
 /// Delivers the parcels that `source` has for `destination`.
 async fn deliver(
-    space: &Space,
+    directory: &Arc<Directory>,
     source: &Partition,
     destination: &Partition,
 ) -> Result<(), StoreFault> {
+    let space = &directory.space();
     let all = parcels(source, destination);
     let link = &(destination.app.clone(), destination.number, source.app.clone(), source.number);
     loop {
@@ -95,6 +102,7 @@ async fn deliver(
         drop(snapshot);
         let Some(last) = rows.last() else { return Ok(()) };
 
+        catch_up(directory, destination, source).await?;
         let apply = |tx: Tx| async move {
             let received = tx.get(&RECEIVED, link).await?.map(|(received, _)| received);
             let is_new = |stamp| {
@@ -113,12 +121,30 @@ async fn deliver(
         };
         continuing(transact(space, apply)).await?;
 
+        catch_up(directory, source, destination).await?;
         let range = KeyRange::new(all.start.clone(), all.after(&last.stored_key).start);
         space.write_making_room(vec![Write::DeleteRange { range }]).await?;
         if !has_more {
             return Ok(());
         }
     }
+}
+
+/// Waits until the store of `behind` has reached the time that the store of `ahead` has now.
+async fn catch_up(
+    directory: &Directory,
+    behind: &Partition,
+    ahead: &Partition,
+) -> Result<(), StoreFault> {
+    let [behind, ahead] = [directory.store_of(behind)?, directory.store_of(ahead)?];
+    if !behind.engine().knows_time() {
+        behind.ping().await?;
+    }
+    let lag = ahead.now().since(behind.now());
+    if !lag.is_zero() && lag <= SKEW_MAX {
+        directory.world().sleep(lag).await;
+    }
+    Ok(())
 }
 
 impl Directory {
@@ -128,7 +154,7 @@ impl Directory {
             [from, to].map(|keys| self.partition_of(&keys.engine, &keys.instance));
         match Partition::link(source.as_ref(), destination.as_ref()) {
             Some([source, destination]) if source != destination => {
-                Box::pin(deliver(&self.space(), &source, &destination)).await
+                Box::pin(deliver(self, &source, &destination)).await
             }
             _ => Ok(()),
         }

@@ -18,6 +18,7 @@ use std::{process::ExitCode, time::Duration};
 
 const POLL: Duration = Duration::from_millis(500);
 const WHAT: &str = "workflow stores";
+const BACK_UP: &str = "Back these databases up with PostgreSQL's continuous archiving: Outrigger's backups have only the main store.";
 const GOES_ON: &str = "The instances go on moving. Repeat the command to follow them.";
 
 /// Print, add and drain the stores over which the app's workflows and sagas are spread.
@@ -86,6 +87,7 @@ pub(super) async fn run(args: StoresArgs, context: &Context) -> Outcome {
             let signals = Signals::install()?;
             let stores =
                 AddWorkflowStores::call(&client, []).json(&StoreNames { names }).send(WHAT).await?;
+            output::note(BACK_UP);
             following.follow(&client, stores, signals, context).await
         }
         StoresCommand::Drain { name, following } => {
