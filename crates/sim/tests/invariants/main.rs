@@ -14,7 +14,7 @@
 //! | `served_after_death.rs` | the slots of a dead node are served again within three seconds; and a control |
 //! | `nothing_lost.rs` | every acknowledged commit is applied exactly once |
 //! | `workflows_end.rs` | workflows complete, and each of their activities is applied once |
-//! | `data/` | sharded keys are linearizable; sites converge in causal order; actors lose no update; they have their own harness |
+//! | `data/` | sharded keys are linearizable; sites converge in causal order; actors lose no update; workflows outlast moves between stores; they have their own harness |
 //! | `work/` | work that calls an app starts once, in time, and never after its end; it has its own harness |
 //!
 //! | file | infrastructure |

@@ -5,6 +5,7 @@
 mod actors;
 mod shards;
 mod sites;
+mod workflow_stores;
 
 use crate::{
     cluster::{Findings, locked},
@@ -168,6 +169,29 @@ fn run<F: Future<Output = ()> + Send + 'static>(
     with_lines: bool,
     play: fn(Arc<Stage>, Vec<Node>) -> F,
 ) -> Outcome {
+    let names = ["a", "b", "c", "d"].map(str::to_owned).into();
+    run_with(seed, findings, with_lines, (names, 150 * SECOND), play)
+}
+
+/// The same with so many nodes, for a play that needs more time.
+fn run_on<F: Future<Output = ()> + Send + 'static>(
+    seed: u64,
+    findings: &Findings,
+    with_lines: bool,
+    nodes: usize,
+    play: fn(Arc<Stage>, Vec<Node>) -> F,
+) -> Outcome {
+    let names = (0..nodes).map(|number| format!("node-{number}")).collect();
+    run_with(seed, findings, with_lines, (names, 900 * SECOND), play)
+}
+
+fn run_with<F: Future<Output = ()> + Send + 'static>(
+    seed: u64,
+    findings: &Findings,
+    with_lines: bool,
+    (names, time_max): (Vec<String>, Duration),
+    play: fn(Arc<Stage>, Vec<Node>) -> F,
+) -> Outcome {
     let run = Simulation::new(seed);
     let judge = run.node("judge").process();
     let random = Mutex::new(run.stream("stage"));
@@ -179,8 +203,7 @@ fn run<F: Future<Output = ()> + Send + 'static>(
     });
 
     Outcome::of(&run, with_lines, || {
-        let playing =
-            play(Arc::clone(&stage), ["a", "b", "c", "d"].map(|name| run.node(name)).into());
+        let playing = play(Arc::clone(&stage), names.iter().map(|name| run.node(name)).collect());
         let done = CancellationToken::new();
         let ending = done.clone();
         stage.spawn(async move {
@@ -188,7 +211,7 @@ fn run<F: Future<Output = ()> + Send + 'static>(
             ending.cancel();
         });
 
-        let has_ended = run.run_until(150 * SECOND, || done.is_cancelled());
+        let has_ended = run.run_until(time_max, || done.is_cancelled());
         stage
             .findings
             .verdict()
