@@ -115,6 +115,13 @@ impl RequestKey {
         Ok(keyed_request.transpose()?.flatten().map(keyed))
     }
 
+    /// Has a retry run the change again if the first attempt was interrupted. The change must then keep a receipt of its own for the
+    /// request that is returned.
+    pub fn repeat_if_interrupted(&mut self) -> &Request {
+        self.request.repeats_interrupted = true;
+        &self.request
+    }
+
     /// Runs `change` unless the key is known, and stores `result` for the key. Returns the result that is stored.
     ///
     /// If the change is a commit in `space`, it may find a `receipt` to add to that commit. Its deadline may be later than

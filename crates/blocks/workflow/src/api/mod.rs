@@ -14,6 +14,7 @@ mod operation;
 pub mod parameters;
 pub(crate) mod problems;
 pub mod queues;
+pub(crate) mod receipts;
 pub mod retry;
 pub mod search;
 pub mod signal;

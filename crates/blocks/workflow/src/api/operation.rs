@@ -3,11 +3,13 @@
 use super::{
     codes,
     observer::{Span, Step, Telemetry, below, start_trace},
+    receipts::KeyedStart,
 };
 use crate::{
     client::{Found, Start},
     error::WorkflowError,
     metrics,
+    names::check_id,
     record::Instance,
     vault::{Lack, reason},
     workflows::Workflows,
@@ -86,6 +88,9 @@ pub(super) async fn start_or_signal(
     let Some(key) = key else {
         return start_instance(host, request, workflows, (start, raised), receipt).await;
     };
+    if workflows.hub().has_stores().await.map_err(start_fault)? {
+        return Box::pin(start_in_partition((host, request), workflows, key, (start, raised))).await;
+    }
     if start.id.is_empty() {
         start.id = workflows.hub().new_id();
     }
@@ -96,6 +101,40 @@ pub(super) async fn start_or_signal(
     };
     let commit = (Some(&workflows.hub().space), receipt);
     Box::pin(key.once(commit, result, Box::new(|_| Box::pin(starting)))).await
+}
+
+/// The same in an app with several stores, where the entry of `key` cannot join the commit of the start.
+async fn start_in_partition(
+    (host, request): (&Host, &Trace),
+    workflows: &Workflows,
+    mut key: Box<RequestKey>,
+    (mut start, raised): (Start, Option<EventRaisedEvent>),
+) -> Result<String, Fault> {
+    if !start.id.is_empty() {
+        check_id(&start.id).map_err(|error| fault(&codes::WORKFLOW_START, &error))?;
+    }
+    let keyed = KeyedStart::new(workflows, key.repeat_if_interrupted(), &start.id).await;
+    let keyed = keyed.map_err(start_fault)?;
+    start.id.clone_from(&keyed.id);
+
+    let result = (start.id.clone(), Deadline::after(&*host.world, host.settings.request_timeout));
+    let receipt = &OnceLock::from(keyed.receipt());
+    let starting = async {
+        if keyed.is_repeated {
+            return Ok(());
+        }
+        let started = start_instance(host, request, workflows, (start, raised), receipt).await;
+        // The commit may have happened all the same, or that of an interrupted attempt may have come first.
+        if started.is_err() && keyed.is_stored().await {
+            return Ok(());
+        }
+        started.map(drop)
+    };
+    key.once((None, receipt), result, Box::new(|_| Box::pin(starting))).await
+}
+
+fn start_fault(failure: StoreFault) -> Fault {
+    fault(&codes::WORKFLOW_START, &failure.into())
 }
 
 /// `start.trace` is the parent context that the client sent, if any.

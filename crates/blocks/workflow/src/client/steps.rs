@@ -11,7 +11,7 @@ use crate::{
     workflows::Workflows,
 };
 use outrigger_kernel::BoxFuture;
-use outrigger_keyspace::{Level, Snapshot, Space, StoreFault, TransactError, Tx, Write};
+use outrigger_keyspace::{Level, ReadError, Snapshot, Space, StoreFault, TransactError, Tx, Write};
 use outrigger_proto::workflows::{self as pb, history_event::EventType};
 use outrigger_server::idempotency::workflow_step::{OpenStep, WorkflowSteps};
 use outrigger_work::idempotency::{Condition, Receipt};
@@ -96,7 +96,8 @@ impl Workflows {
         let Some(step) = hub.workers.hear_from(token) else { return Ok(None) };
         let caller = step.caller(hub);
         let keys = caller.keys();
-        let is_same_store = space.is_some_and(|space| space.has_same_keys(&hub.vault.stored));
+        let is_same_store = space.is_some_and(|space| space.has_same_keys(&hub.vault.stored))
+            && !hub.has_stores().await?;
         let snapshot = hub.space.snapshot(Level::Linearizable).await?;
         let record = match caller.demand(&*snapshot, step.number).await? {
             Demand::GivenUp => return Ok(None),
@@ -151,6 +152,11 @@ struct StepCommit {
 impl Condition for StepCommit {
     fn add_to<'a>(&'a self, tx: &'a Tx) -> BoxFuture<'a, Result<bool, TransactError<Infallible>>> {
         Box::pin(async move {
+            // The commit of state goes to the main store, which the instance may be about to leave.
+            if self.hub.directory().has_map(self.hub.engine.app()).await? {
+                let why = "the workflows of the app are moving to stores of their own";
+                return Err(ReadError::Unavailable(why.to_owned()).into());
+            }
             let stored = tx.get_raw(&self.caller.keys().record).await?;
             let record = stored.and_then(|stored| self.hub.vault.record_of(stored.bytes).ok());
             if record.is_some_and(|record| self.caller.awaits(&record, self.number)) {

@@ -184,6 +184,11 @@ impl Hub {
         &self.vault.directory
     }
 
+    /// Whether stores have been added to the app. No instance moves while a transaction that has been told `false` can commit.
+    pub(crate) async fn has_stores(&self) -> Result<bool, StoreFault> {
+        Ok(self.directory().has_map(self.engine.app()).await?)
+    }
+
     pub(crate) fn now_us(&self) -> u64 {
         self.world().wall_us()
     }

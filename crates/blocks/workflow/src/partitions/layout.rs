@@ -11,7 +11,7 @@ use crate::{
     names::EngineName,
     tables::{
         BY_STATUS, BY_TIME, EARLIER_CHILDREN, FAILURES, HISTORY, INBOX, INSTANCES, MARKS, MEMOS,
-        NOTED, NOTICES, OFFERS, SLOTS, STARTS, TERMS, TIMERS, UNAWAITED, WITHHELD,
+        NOTED, NOTICES, OFFERS, RECEIPTS, SLOTS, STARTS, TERMS, TIMERS, UNAWAITED, WITHHELD,
     },
 };
 use bytes::Bytes;
@@ -72,6 +72,7 @@ const TABLES: &[Layout] = &[
     stamped(WITHHELD.number(), OF_INSTANCE),
     plain(UNAWAITED.number(), Shape::Request),
     plain(MEMOS.number(), OF_INSTANCE),
+    plain(RECEIPTS.number(), OF_INSTANCE),
     plain(TERMS.number(), Shape::Instance { skipped: 2 * size_of::<u64>() }),
     plain(FAILURES.number(), Shape::Instance { skipped: size_of::<u64>() }),
     plain(OWNERS.number(), Shape::Slot),

@@ -23,6 +23,7 @@
 //! | `0x0611` | id of a request | [`Mark`]: the activity is to run although its run has ended |
 //! | `0x0612` | engine, instance, kind, id | `Memo`: what a durable function remembers outside its history; the row expires |
 //! | `0x0613` | engine, id | [`ForwardedQuery`]: a query of a process that has no worker; the row expires |
+//! | `0x0614` | engine, instance, idempotency key | the id of the instance that a request has started in one of several stores; the row expires |
 //! | `0x0620` | engine, term, time of creation, instance | [`Mark`]: the [search](crate::search) index |
 //! | `0x0621` | engine, time of the failure, instance | `Failed`: a recent failure; the row expires |
 //! | `0x0622` | engine | [`IndexState`]: how far the search index is built |
@@ -78,6 +79,7 @@ pub(crate) const NOTED: Table<(EngineName, String), Mark> = Table::new(0x060e);
 pub(crate) const WITHHELD: Table<(EngineName, String, Stamp), Withheld> = Table::new(0x060f);
 pub(crate) const POLICIES: Table<(StorageName, String), Policy> = Table::new(0x0610);
 pub(crate) const UNAWAITED: Table<(String,), Mark> = Table::new(0x0611);
+pub(crate) const RECEIPTS: Table<(EngineName, String, String), String> = Table::new(0x0614);
 
 /// The number of slots over which an app's instances in the main store are spread. It is part of keys, so it must never change.
 pub(crate) const SLOTS: u32 = 16;
