@@ -183,6 +183,7 @@ impl Sagas {
                 workflows.extension(EXTENSION).expect_instances();
                 self.spawn(self.clone().work());
             }
+            workflows.extension(EXTENSION).set_locking_versions(locking_versions(&rows));
             reply_topics.send_replace(Some(reply_topics_of(rows)));
             changes.changed().await;
         }
@@ -405,6 +406,14 @@ pub(crate) async fn definition_rows(
     let range = DEFINITIONS.range(&(app.clone(),));
     let rows = Scan::new(&*snapshot, &DEFINITIONS, range).rows().await?;
     Ok(rows.into_iter().map(|row| row.value).collect())
+}
+
+/// The versions among `definitions` that have a step with locks.
+fn locking_versions(definitions: &[Stored]) -> BTreeSet<String> {
+    let has_locks = |stored: &&Stored| {
+        serde_json::from_str::<Definition>(&stored.json).is_ok_and(|definition| definition.has_locks())
+    };
+    definitions.iter().filter(has_locks).map(|stored| short_hash([stored.json.as_bytes()])).collect()
 }
 
 pub(crate) fn reply_topics_of(definitions: Vec<Stored>) -> BTreeSet<TopicName> {

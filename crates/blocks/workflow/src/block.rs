@@ -12,13 +12,13 @@ use crate::{
     workflows::Workflows,
 };
 use futures_util::{FutureExt, future::join_all};
-use outrigger_command::CommandSet;
+use outrigger_command::{CommandSet, failure::Failure};
 use outrigger_kernel::{BoxFuture, StorageName, Wall};
 use outrigger_keyspace::{Space, StoreFault};
 use outrigger_proto::runtime::v1 as pb;
 use outrigger_server::{
     Block, Blocks, Components, Description, FromStore, Host,
-    factory::Factory,
+    factory::{Assembly, Factory},
     idempotency::workflow_step::WorkflowSteps,
     metrics::Sample,
     ownership::{Owned, StoredRow},
@@ -63,6 +63,10 @@ impl Block for WorkflowBlock {
 impl ComponentTypes for WorkflowBlock {
     fn factories(&self) -> &'static [&'static dyn Factory] {
         &[&vault::StorageFactory { types: api::COMPONENT_TYPES }]
+    }
+
+    fn assembled(&self, assembly: &mut Assembly<'_>) -> Result<(), Failure> {
+        crate::obstacles::check_documents(&assembly.built)
     }
 }
 

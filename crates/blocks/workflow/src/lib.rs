@@ -32,6 +32,7 @@
 //! | `workflows.rs`, `stores.rs` | [`Workflows`], the handle of an engine; adding and draining its stores |
 //! | `client/` | start, raise, terminate, read, list, purge, rerun; updates, queries and the requests of steps |
 //! | `search/`, `repair/`, `check/`, `storage/` | searches; retries in place; the check before a deploy; archiving and changing keys |
+//! | `obstacles.rs` | what an app cannot use with several stores |
 //! | `owner/` | which instances this process drives, and what wakes them |
 //! | `batch/` | one action on many instances, as a paced job in the store |
 //! | `deprecated.rs`, `restored.rs` | released names; instances after a restore |
@@ -66,6 +67,7 @@ mod hub;
 mod index;
 mod metrics;
 mod names;
+mod obstacles;
 mod owner;
 mod partitions;
 mod read;

@@ -21,7 +21,7 @@ use outrigger_server::Host;
 use outrigger_work::LEASE;
 use parking_lot::Mutex;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     iter::successors,
     sync::{
@@ -49,6 +49,8 @@ struct Engine {
     next: OnceLock<Workflows>,
     may_have_instances: AtomicBool,
     definitions: Mutex<Definitions>,
+    /// The versions whose instances may [hold](Workflows::hold) keys.
+    locking_versions: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Default)]
@@ -80,6 +82,7 @@ impl Workflows {
             next: OnceLock::new(),
             may_have_instances: AtomicBool::new(false),
             definitions: Mutex::default(),
+            locking_versions: Mutex::default(),
         }))
     }
 
@@ -290,6 +293,15 @@ impl Workflows {
             self.expect_instances();
         }
         *self.0.definitions.lock() = Definitions { versions, stored };
+    }
+
+    /// Says which versions of this engine's definitions [hold](Workflows::hold) keys. No store is added while they have open instances.
+    pub fn set_locking_versions(&self, versions: BTreeSet<String>) {
+        *self.0.locking_versions.lock() = versions;
+    }
+
+    pub(crate) fn locking_versions(&self) -> BTreeSet<String> {
+        self.0.locking_versions.lock().clone()
     }
 
     /// This engine and those of the app's extensions.

@@ -226,6 +226,12 @@ impl Definition {
         })
     }
 
+    /// Whether one of its steps marks state keys as pending.
+    #[must_use]
+    pub fn has_locks(&self) -> bool {
+        self.steps.iter().flat_map(Step::all).any(|step| step.locks.is_some())
+    }
+
     /// The topics on which it expects answers.
     #[must_use]
     pub fn reply_topics(&self) -> Vec<TopicName> {

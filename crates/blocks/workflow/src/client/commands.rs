@@ -43,6 +43,10 @@ impl Workflows {
         keys: &[Bytes],
         value: &Bytes,
     ) -> Result<Option<Bytes>, WorkflowError> {
+        if self.hub().has_stores().await? {
+            let why = "keys cannot be locked in an app that has several workflow stores";
+            return Err(StoreFault::Unavailable(why.to_owned()).into());
+        }
         let instance_keys = &Keys::new(&self.hub().engine, id);
         let body = |tx: Tx| async move {
             let found =

@@ -243,7 +243,8 @@ pub(crate) async fn index_all(hub: &Hub) -> Result<(), WorkflowError> {
     let prefix = (hub.engine.clone(),);
     let marks = [ALL_BY_TIME.key(&prefix), SEARCH_INDEX.key(&prefix)];
     let marks = hub.space.snapshot(Level::Linearizable).await?.get_many(&marks).await?;
-    if marks.iter().any(Option::is_some) {
+    // Instances of 0.2 have been indexed before the first store was added.
+    if marks.iter().any(Option::is_some) || hub.has_stores().await? {
         return Ok(());
     }
 

@@ -36,7 +36,7 @@ impl Entry {
         let group = record.group()?;
         let (engine, id) = keys.pair();
         match standing.stage() {
-            Stage::Outside | Stage::Nested => None,
+            Stage::Outside | Stage::Nested | Stage::Ungrouped => None,
             // Others pass it, and it gets its position back when it is resumed.
             Stage::Queued if record.is_suspended && !record.is_stopped() => None,
             Stage::Queued => {

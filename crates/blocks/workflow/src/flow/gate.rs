@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     names::EngineName,
+    partitions::Directory,
     record::{Instance, Stage},
     tables::{INSTANCES, Keys, Mark, put},
     time::moved,
@@ -84,13 +85,14 @@ struct Admissions {
 /// The gates of one engine.
 pub(crate) struct Gates {
     pub(super) space: Space,
+    pub(super) directory: Arc<Directory>,
     pub(super) engine: EngineName,
     pub(super) flows: Arc<Flows>,
 }
 
 impl Gates {
-    pub(crate) fn new(space: &Space, engine: &EngineName, flows: &Arc<Flows>) -> Self {
-        Self { space: space.clone(), engine: engine.clone(), flows: Arc::clone(flows) }
+    pub(crate) fn new(space: &Space, directory: &Arc<Directory>, engine: &EngineName, flows: &Arc<Flows>) -> Self {
+        Self { space: space.clone(), directory: Arc::clone(directory), engine: engine.clone(), flows: Arc::clone(flows) }
     }
 
     pub(super) fn world(&self) -> &Arc<dyn World> {

@@ -10,6 +10,7 @@
 //! conflict. Only the gate, a task of the owner of the group's slot, counts the rows and admits instances.
 //!
 //! Fairness needs no gate: each instance has a [`Lane`](crate::record::Lane), by which the queues for the workers are ordered.
+//! That is all that an app with several stores has: its instances are in no group.
 //!
 //! | file | what |
 //! |---|---|
@@ -30,7 +31,7 @@ pub(crate) mod tables;
 mod window;
 
 pub(crate) use gate::Gates;
-pub(crate) use settings::{Flows, Rule, stored_rule};
+pub(crate) use settings::{Flows, Rule, has_stored_limits, stored_rule};
 
 use outrigger_work::Slot;
 

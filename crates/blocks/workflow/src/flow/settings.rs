@@ -153,3 +153,13 @@ pub(crate) async fn stored_rule(
     // What a later release has written may be unreadable. The app's own processes then queue the instance.
     Ok(serde_json::from_str(&json).ok().map(|flow| Rule { flow: Arc::new(flow), first_name }))
 }
+
+/// Whether the stored copy of a flow of `engine` has a concurrency or a rate.
+pub(crate) async fn has_stored_limits(
+    snapshot: &dyn Snapshot,
+    engine: &EngineName,
+) -> Result<bool, StoreFault> {
+    let rows = Scan::new(snapshot, &SETTINGS, SETTINGS.range(&(engine.clone(),))).rows().await?;
+    let mut flows = rows.iter().filter_map(|row| serde_json::from_str::<Flow>(&row.value.json).ok());
+    Ok(flows.any(|flow| flow.concurrency.is_some() || flow.rate.is_some()))
+}

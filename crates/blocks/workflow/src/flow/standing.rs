@@ -59,7 +59,7 @@ impl Instance {
         match self.stage() {
             Stage::Outside => self.started_us == 0 || self.has_key(),
             Stage::Free => self.started_us == 0,
-            Stage::Queued | Stage::Admitted | Stage::Nested => false,
+            Stage::Queued | Stage::Admitted | Stage::Nested | Stage::Ungrouped => false,
         }
     }
 

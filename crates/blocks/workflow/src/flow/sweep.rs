@@ -67,6 +67,10 @@ impl Gates {
     async fn sweep_places(&self, slot: &Slot) -> Result<(), StoreFault> {
         let mut left = PLACES.range(&(self.engine.clone(), slot.number));
         loop {
+            // With several stores no place counts, and a commit could not compare one with its instance.
+            if self.directory.has_map(self.engine.app()).await? {
+                return Ok(());
+            }
             let snapshot = self.space.snapshot(Level::Linearizable).await?;
             let step = Limit { rows: STEP, ..Limit::NONE };
             let places = &Scan::new(&*snapshot, &PLACES, left.clone()).limit(step).rows().await?;

@@ -28,7 +28,7 @@ pub(super) async fn own(hub: Arc<Hub>, slot: Arc<Slot>) {
         if !hub.documents.flows.is_empty() {
             until_done(&**hub.world(), &hub.engine, || drop_notices(&hub, &slot)).await;
         }
-        let gates = Gates::new(&hub.space, &hub.engine, &hub.documents.flows);
+        let gates = Gates::new(&hub.space, hub.directory(), &hub.engine, &hub.documents.flows);
         let gating = async {
             // The rows of flow control stay in the main store.
             if slot.number < SLOTS {

@@ -48,6 +48,8 @@ pub enum Stage {
     Free = 3,
     /// It runs in the place of an ancestor, which would otherwise wait for it forever.
     Nested = 4,
+    /// Its app has several stores, and so no limits. It has only its lane, and no row in the main store.
+    Ungrouped = 5,
 }
 
 impl Standing {

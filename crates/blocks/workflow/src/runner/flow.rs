@@ -10,7 +10,7 @@ use super::{
 use crate::{
     events::start_among,
     flow::Rule,
-    record::{Instance, START_TIMER, Standing},
+    record::{Instance, START_TIMER, Stage, Standing},
 };
 use outrigger_keyspace::{StoreFault, Write};
 
@@ -36,12 +36,15 @@ impl Runner {
             return Ok(Some(Next::Again));
         }
         let Some(stored) = self.record() else { return Ok(None) };
-        let standing = stored.standing_under(
+        let mut standing = stored.standing_under(
             rule,
             &self.keys.engine,
             self.start_input(),
             self.arrival(stored),
         );
+        if standing.stage() == Stage::Free && self.hub.directory().is_mapped(self.keys.engine.app()) {
+            standing.set_stage(Stage::Ungrouped);
+        }
         if stored.flow.as_deref() == Some(&standing) {
             return Ok(None);
         }

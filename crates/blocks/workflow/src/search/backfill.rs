@@ -57,6 +57,16 @@ async fn step(hub: &Hub) -> Result<Then, WorkflowError> {
     let stored =
         StoredState::read(&*hub.space.snapshot(Level::Linearizable).await?, &hub.engine).await?;
     let phase = stored.state.phase();
+    if hub.has_stores().await? {
+        // The first store is added only if no instance lacks its rows, and an earlier release cannot reach the stores.
+        if phase != IndexPhase::Complete {
+            let prefix = (hub.engine.clone(),);
+            let state = IndexState { phase: IndexPhase::Complete.into(), after: None };
+            let deletion = Write::Delete { key: ALL_BY_TIME.key(&prefix) };
+            hub.space.write(vec![deletion, put(SEARCH_INDEX.key(&prefix), &state)]).await?;
+        }
+        return Ok(Then::Watch);
+    }
     if phase == IndexPhase::Outdated {
         index_all(hub).await?;
     }

@@ -22,3 +22,4 @@ mod state;
 pub(crate) use backfill::{has_earlier_release, keep_index};
 pub(crate) use failures::{FailureGroup, recent_failures};
 pub use query::{Count, Matches};
+pub(crate) use state::is_complete as is_index_complete;

@@ -35,7 +35,7 @@ impl StoredState {
 }
 
 /// Whether the index has exactly the rows of the instances of `engine`.
-pub(super) async fn is_complete(
+pub(crate) async fn is_complete(
     snapshot: &dyn Snapshot,
     engine: &EngineName,
 ) -> Result<bool, StoreFault> {
