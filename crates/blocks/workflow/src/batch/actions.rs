@@ -14,16 +14,18 @@ use super::{
 use crate::{
     client::PurgeMode,
     error::WorkflowError,
-    events::unnumbered_event,
+    events::{decoded, is_control, unnumbered_event},
     read::record,
     record::Instance,
     retry::{Retry, RetryError},
-    tables::{INBOX, Message},
+    tables::{INBOX, Keys, Message},
     workflows::Workflows,
 };
+use bytes::Bytes;
 use outrigger_kernel::{Deadline, within};
-use outrigger_keyspace::{Stamp, StoreFault};
+use outrigger_keyspace::{Level, Stamp, StoreFault};
 use outrigger_proto::workflows::{self as pb, history_event::EventType};
+use outrigger_work::Scan;
 use std::time::Duration;
 
 /// How long a page waits for one instance. After that it is tried again, and the batch can be cancelled meanwhile.
@@ -115,8 +117,14 @@ impl Actions<'_> {
         target: &Target,
         sent: Stamp,
     ) -> Result<Outcome, WorkflowError> {
-        let row = INBOX.key(&(engine.name().clone(), target.id.clone(), sent));
-        engine.until_applied(&target.id, row).await?;
+        let row = if engine.hub().has_stores().await? {
+            relayed_control(engine, &target.id).await?
+        } else {
+            Some(INBOX.key(&(engine.name().clone(), target.id.clone(), sent)))
+        };
+        if let Some(row) = row {
+            engine.until_applied(&target.id, row).await?;
+        }
         let verb = self.plan.verb();
         if (verb == Verb::Terminate || self.plan.is_recursive)
             && let Some(instance) =
@@ -163,6 +171,23 @@ impl Actions<'_> {
         engine.purge_found(&target.id, instance, mode).await?;
         Ok(Outcome::Done)
     }
+}
+
+/// Delivers what the batch has sent to an instance in a partition, where its message gets another stamp. Returns the key of the last
+/// control event in the inbox, since those are applied in order.
+async fn relayed_control(engine: &Workflows, id: &str) -> Result<Option<Bytes>, StoreFault> {
+    let hub = engine.hub();
+    let keys = Keys::new(&hub.engine, id);
+    hub.directory().flush_from_main(&keys).await?;
+
+    let snapshot = hub.space.snapshot(Level::Linearizable).await?;
+    let mut inbox = Scan::new(&*snapshot, &INBOX, keys.inbox()).backward();
+    while let Some(row) = inbox.next().await? {
+        if is_control(&decoded(&row.value.event)?) {
+            return Ok(Some(row.stored_key));
+        }
+    }
+    Ok(None)
 }
 
 /// The record of `target`, unless it is gone or another instance has its id.

@@ -13,6 +13,7 @@ use crate::{
     transaction::commit,
     workflows::Workflows,
 };
+use futures_util::future::try_join_all;
 use outrigger_kernel::{Deadline, within};
 use outrigger_keyspace::{Direction, Level, StoreFault, TransactError, Tx, Write};
 use outrigger_proto::workflows::OrchestrationStatus;
@@ -170,11 +171,12 @@ struct EndedInstance {
     created_us: u64,
     /// The writes with which its parent adopts its children.
     adoption: Vec<Write>,
+    has_children: bool,
 }
 
 impl EndedInstance {
     fn of(keys: Keys, instance: &Instance) -> Self {
-        Self { keys, created_us: instance.created_us, adoption: Vec::new() }
+        Self { keys, created_us: instance.created_us, adoption: Vec::new(), has_children: instance.has_children }
     }
 }
 
@@ -184,23 +186,39 @@ async fn remove_alone(hub: &Hub, id: &str, instance: &Instance) -> Result<u32, W
     let snapshot = hub.space.snapshot(Level::Linearizable).await?;
     let adoption = family::adoption(&*snapshot, &keys, instance).await?;
     drop(snapshot);
-    remove(hub, &[EndedInstance { adoption, ..EndedInstance::of(keys, instance) }]).await
+    let adopter = instance.origin(&hub.engine).filter(|_parent| !adoption.is_empty());
+    let ended = EndedInstance { adoption, ..EndedInstance::of(keys.clone(), instance) };
+    let removed = remove(hub, &[ended]).await?;
+    if let Some(adopter) = adopter {
+        // The caller's next request to the parent must find the adopted ones.
+        hub.directory().flush(&keys, &adopter.keys()).await?;
+    }
+    Ok(removed)
 }
 
-/// Purges these instances, in order. Returns the number of those that still existed.
+/// Purges these instances, none before the children that precede it. Returns the number of those that still existed.
 async fn remove(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowError> {
     let mut removed = 0;
     for batch in instances.chunks(BATCH_SIZE) {
-        let body = async |tx: Tx| {
-            let mut count = 0;
-            for instance in batch {
-                count += u32::from(delete_instance(&tx, instance).await?);
-            }
-            Ok(count)
-        };
-        removed += commit(&hub.space, body).await?;
+        let runs = hub.directory().split(batch, |instance| &instance.keys.record);
+        // Only a parent has to wait for the commits before it.
+        for together in runs.chunk_by(|_, next| next.iter().all(|instance| !instance.has_children)) {
+            let commits = Vec::from_iter(together.iter().map(|run| remove_in_one_commit(hub, run)));
+            removed += try_join_all(commits).await?.into_iter().sum::<u32>();
+        }
     }
     Ok(removed)
+}
+
+async fn remove_in_one_commit(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowError> {
+    let body = |tx: Tx| async move {
+        let mut count = 0;
+        for instance in instances {
+            count += u32::from(delete_instance(&tx, instance).await?);
+        }
+        Ok(count)
+    };
+    commit(&hub.space, body).await
 }
 
 async fn delete_instance(

@@ -222,7 +222,7 @@ impl Routes {
     }
 }
 
-fn append(prefix: Bytes, record: &impl Record) -> Write {
+pub(super) fn append(prefix: Bytes, record: &impl Record) -> Write {
     Write::PutStamped {
         prefix,
         suffix: Bytes::new(),

@@ -21,6 +21,7 @@
 //! | `guard.rs`, `directory.rs` | whether a store is the right one; the maps and stores that a process knows |
 //! | `snapshot.rs`, `commit.rs`, `watch.rs`, `view.rs` | the view |
 //! | `relay.rs` | delivering parcels |
+//! | `split.rs` | work on the instances of several partitions |
 //! | `copy.rs`, `sweep.rs`, `mover.rs` | moving partitions, and deleting what they leave behind |
 //! | `change.rs` | adding and draining stores |
 
@@ -34,6 +35,7 @@ mod map;
 mod mover;
 mod relay;
 mod snapshot;
+mod split;
 mod stored_form;
 mod sweep;
 mod tables;
@@ -48,6 +50,7 @@ pub(crate) use layout::{Partition, slot_of_partition};
 pub(crate) use map::PARTITIONS;
 pub(crate) use snapshot::Skipped;
 pub use tables::STORE_HOLDERS;
+pub(crate) use split::{Conditional, Unchanged};
 pub(crate) use tables::{OWNERS, Owner};
 
 use futures_util::future::join_all;

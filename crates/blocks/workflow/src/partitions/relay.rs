@@ -7,10 +7,12 @@
 use super::{
     directory::Directory,
     layout::Partition,
+    map::PARTITIONS,
     tables::{OUTBOX, RECEIVED, Received},
 };
 use crate::{tables::Keys, transaction::transact};
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
     KeyRange, Level, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
 };
@@ -110,7 +112,7 @@ async fn deliver(
                     || Bug::ApplyParcelsTwice.is_planted()
             };
             for row in rows.iter().filter(|row| is_new(row.key.4)) {
-                for write in &row.value.writes {
+                for write in row.value.effect(&tx).await? {
                     tx.write(write.clone().try_into()?);
                 }
             }
@@ -152,7 +154,28 @@ impl Directory {
     pub(crate) async fn flush(self: &Arc<Self>, from: &Keys, to: &Keys) -> Result<(), StoreFault> {
         let [source, destination] =
             [from, to].map(|keys| self.partition_of(&keys.engine, &keys.instance));
-        match Partition::link(source.as_ref(), destination.as_ref()) {
+        self.flush_between(source.as_ref(), destination.as_ref()).await
+    }
+
+    /// The same for what commits in the main store have sent to `to`.
+    pub(crate) async fn flush_from_main(self: &Arc<Self>, to: &Keys) -> Result<(), StoreFault> {
+        self.flush_between(None, self.partition_of(&to.engine, &to.instance).as_ref()).await
+    }
+
+    /// The same for what all partitions of `app` have sent to the main store.
+    pub(crate) async fn flush_to_main(self: &Arc<Self>, app: &StorageName) -> Result<(), StoreFault> {
+        for number in 0..PARTITIONS {
+            self.flush_between(Some(&Partition::new(app, number)), None).await?;
+        }
+        Ok(())
+    }
+
+    async fn flush_between(
+        self: &Arc<Self>,
+        source: Option<&Partition>,
+        destination: Option<&Partition>,
+    ) -> Result<(), StoreFault> {
+        match Partition::link(source, destination) {
             Some([source, destination]) if source != destination => {
                 Box::pin(deliver(self, &source, &destination)).await
             }

@@ -13,7 +13,7 @@
 //! A source or destination is an app and the number of a partition. The number after the last stands for the main store, and comes
 //! with the app of the other end.
 
-use super::map::Map;
+use super::{map::Map, split::Unchanged};
 use crate::names::EngineName;
 use bytes::Bytes;
 use outrigger_kernel::{StorageName, Wall};
@@ -52,6 +52,12 @@ pub(crate) struct Owner {
 pub(super) struct Parcel {
     #[prost(message, repeated, tag = "1")]
     pub(super) writes: Vec<StoredWrite>,
+    /// What they depend on in the destination.
+    #[prost(message, repeated, tag = "2")]
+    pub(super) conditions: Vec<Unchanged>,
+    /// The writes that take their place if a condition fails.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) otherwise: Vec<StoredWrite>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -5,19 +5,17 @@
 
 use super::{
     plan::Plan,
-    reopen::{Condition, Reopening, StoredInstance},
+    reopen::{Reopening, StoredInstance},
+    store::{are_unchanged, exchange, store},
 };
 use crate::{
     error::WorkflowError,
     family::requested_by,
     hub::{Action, Hub, Subject},
     retry::{Retried, Retry, RetryError},
-    tables::{INBOX, Keys, Origin},
-    transaction::commit,
+    tables::{Keys, Origin},
     workflows::Workflows,
 };
-use futures_util::future::try_join_all;
-use outrigger_keyspace::{Direction, TransactError, Tx};
 use outrigger_proto::workflows::OrchestrationStatus;
 use std::collections::HashSet;
 
@@ -50,10 +48,16 @@ pub(super) async fn retry(
     }
 
     let mut family = vec![target.reopen(hub, &plan, retry, retry.result.as_ref()).await?];
-    if !retry.is_alone {
-        add_ancestors(hub, target, retry, &mut family).await?;
+    if !retry.is_alone && !add_ancestors(hub, target, retry, &mut family).await? {
+        return Ok(None);
     }
-    if !add_descendants(hub, retry, &mut family).await? || !store(hub, &family).await? {
+    let lineage = family.len();
+    if !add_descendants(hub, retry, &mut family).await? {
+        return Ok(None);
+    }
+    let (upwards, descendants) = family.split_at(lineage);
+    let parents_first = Vec::from_iter(upwards.iter().rev().chain(descendants));
+    if !store(hub, &parents_first).await? {
         return Ok(None);
     }
 
@@ -86,18 +90,25 @@ fn plan_for(stored: &StoredInstance, from: Option<u32>) -> Result<Plan, RetryErr
     }
 }
 
-/// Has the parents wait for `child` again, as far as they have been told of its failure.
+/// Has the parents wait for `child` again, as far as they have been told of its failure. Returns `false` if one has changed meanwhile.
 async fn add_ancestors(
     hub: &Hub,
     mut child: StoredInstance,
     retry: &Retry,
     family: &mut Vec<Reopening>,
-) -> Result<(), RetryError> {
+) -> Result<bool, RetryError> {
     while child.record.has_ended()
         && let Some(origin) = child.record.origin(&child.keys.engine)
     {
         let moved_on = || RetryError::ParentMovedOn(origin.instance.clone());
+        hub.directory().flush(&child.keys, &origin.keys()).await?;
         let parent = read(hub, origin.keys()).await?;
+        // Another retry may have reached the parent, and be on its way to the child.
+        if exchange(hub, &origin.keys(), &child.keys).await?
+            && !are_unchanged(hub, &[child.unchanged()]).await?
+        {
+            return Ok(false);
+        }
         let parent = parent.filter(|parent| has_started(parent, &origin, &child.keys));
         let parent = parent.ok_or_else(moved_on)?;
         let was_told = parent.past.steps.by_number[&origin.number].outcome.is_some();
@@ -105,7 +116,7 @@ async fn add_ancestors(
         let plan = match parent.record.state() {
             _ if parent.record.needs_repair() => Some(plan_for(&parent, None).map_err(of_parent)?),
             // It has never waited for this child.
-            OrchestrationStatus::Completed if !was_told => return Ok(()),
+            OrchestrationStatus::Completed if !was_told => return Ok(true),
             _ if parent.record.has_ended() => None,
             _ => parent.past.plan_waiting(origin.number),
         };
@@ -115,7 +126,7 @@ async fn add_ancestors(
         add(family, reopened.map_err(of_parent)?)?;
         child = parent;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Whether the history of `parent` still has the step at `origin`, with which it has started `child`.
@@ -160,32 +171,4 @@ fn add(family: &mut Vec<Reopening>, member: Reopening) -> Result<(), RetryError>
     }
     family.push(member);
     Ok(())
-}
-
-/// Commits the retries, unless one of the instances has changed since it was read.
-async fn store(hub: &Hub, family: &[Reopening]) -> Result<bool, WorkflowError> {
-    let body = |tx: Tx| async move {
-        let checks =
-            family.iter().map(|reopened| is_unchanged(&tx, &reopened.keys, reopened.condition));
-        if try_join_all(checks).await?.contains(&false) {
-            return Ok(false);
-        }
-        family
-            .iter()
-            .flat_map(|reopened| &reopened.writes)
-            .for_each(|write| tx.write(write.clone()));
-        Ok(true)
-    };
-    commit(&hub.space, body).await
-}
-
-async fn is_unchanged(
-    tx: &Tx,
-    keys: &Keys,
-    condition: Condition,
-) -> Result<bool, TransactError<WorkflowError>> {
-    let revision = tx.get_raw(&keys.record).await?.map(|value| value.revision);
-    let unseen = INBOX.range_after(&keys.pair(), condition.seen);
-    let unseen = tx.scan(&unseen, 1, Direction::Forward).await?;
-    Ok(revision == Some(condition.revision) && unseen.entries.is_empty())
 }

@@ -8,7 +8,8 @@
 //! | `steps.rs` | what a history says about its steps: pure |
 //! | `plan.rs` | which steps run again, and how much of the history stays: pure |
 //! | `reopen.rs` | the record, history and inbox of one instance after its retry |
-//! | `family.rs` | the parents and children that are retried with an instance, all in one commit |
+//! | `family.rs` | the parents and children that are retried with an instance |
+//! | `store.rs` | the one commit that decides the retry of all of them |
 //! | `../history/note.rs` | what a retry leaves in the history |
 //! | `../turn/pause.rs`, `../turn/resend.rs` | `onError: pause`; the requests that a retried instance sends again: pure |
 //! | `../runner/repairs.rs` | keeping the events of a failed instance; sending those requests; putting a result in the place of a failure |
@@ -17,6 +18,7 @@ mod family;
 mod plan;
 mod reopen;
 mod steps;
+mod store;
 
 use crate::{
     descendants::visit_descendants,

@@ -12,6 +12,7 @@ use crate::{
     family,
     history::{self, Note, history_writes},
     hub::Hub,
+    partitions::Unchanged,
     record::{Instance, PURGE_TIMER, PendingTimer, Repair, TURN},
     retry::{Retry, RetryError},
     tables::{Batch, Caller, INBOX, INSTANCES, Keys, Message, put},
@@ -40,17 +41,19 @@ pub(super) struct StoredInstance {
 
 /// What shows that an instance is still as it was read.
 #[derive(Clone, Copy)]
-pub(super) struct Condition {
+struct Condition {
     /// The revision of its record.
-    pub(super) revision: u64,
+    revision: u64,
     /// The stamp of the last message in its inbox.
-    pub(super) seen: Stamp,
+    seen: Stamp,
 }
 
 /// The retry of one instance, ready to be committed.
 pub(super) struct Reopening {
     pub(super) keys: Keys,
-    pub(super) condition: Condition,
+    /// Its record before the retry.
+    pub(super) before: Instance,
+    pub(super) condition: Unchanged,
     pub(super) writes: Vec<Write>,
     /// The steps that run again, for messages.
     pub(super) steps: Vec<String>,
@@ -89,6 +92,12 @@ impl StoredInstance {
         }
         let past = Past::new(events, history.len());
         Ok(Some(Self { keys, record, past, inbox, condition, snapshot }))
+    }
+
+    /// The condition that it is still as it was read.
+    pub(super) fn unchanged(&self) -> Unchanged {
+        let unseen = INBOX.range_after(&self.keys.pair(), self.condition.seen);
+        Unchanged::new(self.keys.record.clone(), self.condition.revision, unseen)
     }
 
     /// Carries out `plan`. With a `result`, one step gets that instead of running again.
@@ -508,7 +517,7 @@ impl<'a> Edit<'a> {
     }
 
     fn finish(mut self, retry: &Retry, recipient: Option<i32>) -> Reopening {
-        let StoredInstance { keys, record: before, past, inbox, condition, .. } = self.stored;
+        let StoredInstance { keys, record: before, past, inbox, .. } = self.stored;
         let gaps = self.edit_history();
         let mut messages = self.sort_rest();
         self.revive(retry, gaps);
@@ -548,7 +557,8 @@ impl<'a> Edit<'a> {
         writes.extend(record_writes(keys, before, record));
         Reopening {
             keys: keys.clone(),
-            condition: *condition,
+            before: before.clone(),
+            condition: self.stored.unchanged(),
             writes,
             steps,
             children: self.children,

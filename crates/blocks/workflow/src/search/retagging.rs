@@ -185,9 +185,16 @@ impl Workflows {
             return Ok(has_more);
         }
 
-        let body = async |tx: Tx| {
-            tx.relaxed();
-            for OutdatedRun { keys, run, input } in &changed {
+        for runs in hub.directory().split(&changed, |outdated| &outdated.keys.record) {
+            self.store_tags(options, runs).await?;
+        }
+        hub.space.write(vec![put(key, &progress)]).await?;
+        Ok(has_more)
+    }
+
+    async fn store_tags(&self, options: &Options, runs: &[OutdatedRun]) -> Result<(), WorkflowError> {
+        let body = |tx: Tx| async move {
+            for OutdatedRun { keys, run, input } in runs {
                 let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);
                 // A later run has derived its tags itself.
                 let Some(mut instance) = found.filter(|instance| instance.run == *run) else {
@@ -199,10 +206,8 @@ impl Workflows {
                 let rows = keys.index_writes(Some(before), Some(instance.indexed()));
                 rows.into_iter().for_each(|write| tx.write(write));
             }
-            tx.write(put(key.clone(), &progress));
             Ok(())
         };
-        commit(&hub.space, body).await?;
-        Ok(has_more)
+        commit(&self.hub().space, body).await
     }
 }

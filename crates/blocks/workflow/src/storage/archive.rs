@@ -80,8 +80,13 @@ pub(super) async fn archive_instance(
         }
 
         let is_unchanged = found.is_some_and(|(_, stored)| stored.revision == revision);
-        let is_in_time =
-            hub.space.now() < began.plus(ATTEMPT_MAX) && tx.get_raw(&abandoned).await?.is_some();
+        // A commit in a partition cannot depend on the main store. There the time alone keeps it from racing the deletion.
+        let deletion = if hub.directory().is_mapped(&vault.app) {
+            hub.space.snapshot(Level::Linearizable).await?.get(&abandoned).await?
+        } else {
+            tx.get_raw(&abandoned).await?
+        };
+        let is_in_time = hub.space.now() < began.plus(ATTEMPT_MAX) && deletion.is_some();
         tx.making_room();
         tx.write(Write::Delete { key: abandoned.clone() });
         if is_unchanged && is_in_time {

@@ -208,9 +208,16 @@ async fn until_archive_is(vault: &Vault, is_usable: bool) {
 async fn delete_discarded(vault: &Vault) -> Result<bool, StoreFault> {
     let at = |time_ms: u64| DISCARDED.start_with(&(vault.app.clone(), time_ms));
     let due = KeyRange::new(at(0), at(vault.stored.now().0 + 1));
-    let snapshot = vault.stored.snapshot(Level::Linearizable).await?;
-    let rows = Scan::new(&*snapshot, &DISCARDED, due).limit(PAGE).rows().await?;
-    drop(snapshot);
+    let read = |range: KeyRange| async move {
+        let snapshot = vault.stored.snapshot(Level::Linearizable).await?;
+        Scan::new(&*snapshot, &DISCARDED, range).limit(PAGE).rows().await
+    };
+    let mut rows = read(due.clone()).await?;
+    if rows.iter().any(|row| row.key.1 > 0) && vault.directory.has_map(&vault.app).await? {
+        // An attempt may have succeeded in its partition, while the parcel that calls the deletion off has not arrived.
+        vault.directory.flush_to_main(&vault.app).await?;
+        rows = read(due).await?;
+    }
     if rows.is_empty() {
         return Ok(false);
     }

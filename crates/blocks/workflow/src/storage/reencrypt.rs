@@ -68,7 +68,11 @@ impl Workflows {
             return Ok(report);
         }
 
-        for keys in outdated.chunks(COMMIT_ROWS) {
+        let mut commits = Vec::new();
+        for keys in vault.directory.split(&outdated, |key| key) {
+            commits.extend(keys.chunks(COMMIT_ROWS));
+        }
+        for keys in commits {
             let body = async |tx: Tx| {
                 for key in keys {
                     let Some(stored) = tx.get_raw(key).await? else { continue };
