@@ -7,6 +7,7 @@ use crate::{
     extension::Extension,
     hub::{Documents, Hub, Observer, Retention, Scope},
     names::{self, EngineName, check_id},
+    partitions::Skipped,
     read::record,
     record::Destination,
     runner::spawn_runner,
@@ -77,8 +78,12 @@ impl Workflows {
     }
 
     fn open(scope: Scope<'_>, vault: Arc<Vault>, documents: Arc<Documents>) -> Self {
+        Self::around(Hub::new(scope, vault, documents, spawn_runner))
+    }
+
+    fn around(hub: Hub) -> Self {
         Self(Arc::new(Engine {
-            hub: Arc::new(Hub::new(scope, vault, documents, spawn_runner)),
+            hub: Arc::new(hub),
             next: OnceLock::new(),
             may_have_instances: AtomicBool::new(false),
             definitions: Mutex::default(),
@@ -150,6 +155,34 @@ impl Workflows {
             lease: hub.ownership.lease,
         };
         Self::open(scope, Arc::clone(&hub.vault), Arc::default())
+    }
+
+    /// These workflows for a search that leaves out the stores that cannot be read, and adds them to `skipped`. Nothing may act on its result.
+    pub(crate) async fn skipping(&self, skipped: &Arc<Skipped>) -> Result<Self, StoreFault> {
+        if !self.hub().has_stores().await? {
+            return Ok(self.clone());
+        }
+        let first = self.engine_skipping(skipped);
+        let mut last = &first;
+        for engine in self.engines_in_use().into_iter().skip(1) {
+            last = last.0.next.get_or_init(|| engine.engine_skipping(skipped));
+            last.expect_instances();
+        }
+        Ok(first)
+    }
+
+    fn engine_skipping(&self, skipped: &Arc<Skipped>) -> Self {
+        let hub = self.hub();
+        let scope = Scope {
+            engine: &hub.engine,
+            client: &hub.client,
+            needs_grant: hub.access.needs_grant,
+            extension: hub.extension().copied(),
+            lease: hub.ownership.lease,
+        };
+        let mut copy = Hub::new(scope, Arc::clone(&hub.vault), Arc::clone(&hub.documents), spawn_runner);
+        copy.space = hub.vault.space_skipping(Arc::clone(skipped));
+        Self::around(copy)
     }
 
     /// The name under which its instances are stored.

@@ -192,12 +192,15 @@ async fn find_in_reply_group(
     Ok(None)
 }
 
-/// Whether the saga `name` is known to have started no instance lately.
+/// Whether the saga `name` is known to have started no instance lately. Only the app's `host` reaches its workflow stores, if it has any.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn is_quiet(space: &Space, app: &StorageName, name: &str) -> Result<bool, WorkflowError> {
-    let workflows = Workflows::new(space.clone(), app);
+pub async fn is_quiet(space: &Space, host: Option<&Host>, app: &StorageName, name: &str) -> Result<bool, WorkflowError> {
+    let workflows = match host.and_then(Workflows::of) {
+        Some(workflows) => workflows.clone(),
+        None => Workflows::new(space.clone(), app),
+    };
     let engine = workflows.extension(EXTENSION);
     let (newest, has_more) = engine.list((Order::Newest, None), INSTANCES_EXAMINED, None).await?;
     for (_, instance) in newest {

@@ -117,9 +117,12 @@ pub struct WorkflowPage {
     pub workflows: Vec<ListedWorkflow>,
     /// The parameter `after` for the next page; null on the last one.
     pub next: Option<String>,
-    /// The parameters of the request that had no effect, in words.
+    /// The parameters of the request that had no effect, and why instances may be missing, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The workflow stores that could not be read. Their instances are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_stores: Vec<String>,
 }
 
 /// An instance in a list.

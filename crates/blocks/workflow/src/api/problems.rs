@@ -4,28 +4,29 @@
 //! than their last turns only if those show failures.
 
 use crate::{
-    client::{Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events},
+    client::{Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events, survey::{InstanceTimer, SlotSet, Survey, limit}},
     events::decoded,
     findings::Findings,
     flow,
     names::EngineName,
+    partitions::waiting_parcels,
     read::{current_record, stored_engines},
     record::{Instance, PURGE_TIMER, listed},
     search::recent_failures,
-    tables::{BY_STATUS, Caller, INBOX, Keys, MARKS, SLOTS, TIMERS},
+    tables::{BY_STATUS, Caller, INBOX, Keys, MARKS, TIMERS},
     time::micros,
     vault::Lack,
     workflows::Workflows,
 };
 use futures_util::future::try_join_all;
 use outrigger_kernel::{StorageName, Wall};
-use outrigger_keyspace::{KeyRange, Level, Snapshot, StoreFault};
+use outrigger_keyspace::{Snapshot, StoreFault};
 use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus, history_event::EventType};
 use outrigger_server::{
     metrics::{Declared, Sample},
     problems::{Apps, HANGS_AFTER, ListedProblem, Severity, command_line, most_urgent},
 };
-use outrigger_work::{Limit, Scan};
+use outrigger_work::Scan;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -33,6 +34,8 @@ use std::{
 
 /// For each slot, how many instances with work are inspected, and how many with timers.
 const INSPECTED_MAX: usize = 32;
+/// How many instances are inspected one after the other. It covers a slot of the main store.
+const IN_A_ROW_MAX: usize = 2 * INSPECTED_MAX + 1;
 /// How many rows of a slot are read for the backlog, and how many of an app to count a status.
 const SLOT_ROWS_MAX: usize = 1_000;
 const COUNTED_MAX: usize = 10_000;
@@ -68,8 +71,8 @@ pub(crate) async fn problems(
     apps: &Apps,
     running: &BTreeSet<String>,
 ) -> Result<Vec<ListedProblem>, StoreFault> {
-    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
-    let snapshot = &*snapshot;
+    let survey = &Survey::new(workflows.hub()).await?;
+    let snapshot = &*survey.snapshot;
     let now_us = workflows.hub().now_us();
 
     // An engine without a mark or a timer has no instance that this search would inspect.
@@ -81,9 +84,10 @@ pub(crate) async fn problems(
     for engine in &active {
         let has_workers = !workflows.hub().ownership.members(engine).await?.is_empty();
         let is_app_running = running.contains(engine.app().as_str());
-        let search = Search { snapshot, engine, now_us, has_workers, is_app_running };
+        let search = Search { survey, snapshot, engine, now_us, has_workers, is_app_running };
         let app = engine.app();
-        let slots = try_join_all((0..SLOTS).map(|slot| search.inspect_slot(slot))).await?;
+        let slots = survey.slots(engine).await?;
+        let slots = try_join_all(slots.into_iter().map(|slots| search.inspect_slots(slots))).await?;
 
         if has_workers && slots.iter().any(|slot| !slot.is_complete) {
             let what = "not all workflow instances were checked";
@@ -95,6 +99,13 @@ pub(crate) async fn problems(
     }
 
     problems.extend(recent_failures(snapshot, apps).await?);
+    for ((app, store), why) in survey.skipped.stores_by_app() {
+        if apps.contains(&app) {
+            let what = format!("the instances in the workflow store {store:?} were not checked");
+            let problem = ListedProblem::new(Severity::Warning, "not-checked", &app, what);
+            problems.push(problem.cause(why).next(command_line("workflow stores", &[], Some(&app))));
+        }
+    }
     problems.extend(super::queues::problems(workflows, apps).await?);
     Ok(most_urgent(problems))
 }
@@ -126,6 +137,7 @@ pub(crate) fn hanging_turns(workflows: &Workflows) -> Vec<ListedProblem> {
 
 /// The search among the instances of one engine.
 struct Search<'a> {
+    survey: &'a Survey,
     snapshot: &'a dyn Snapshot,
     engine: &'a EngineName,
     now_us: u64,
@@ -155,36 +167,39 @@ struct RunningActivity {
     since_us: u64,
 }
 
-/// A timer of the instance `id`.
-struct InstanceTimer {
-    id: String,
-    due_us: u64,
-}
-
 impl Search<'_> {
-    /// The problems in a slot. They are complete if all of its instances with work were inspected.
-    async fn inspect_slot(&self, slot: u32) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+    /// The problems in some slots. They are complete if all of their instances with work were inspected.
+    async fn inspect_slots(&self, slots: SlotSet) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+        let max = slots.share_of(INSPECTED_MAX);
         // One more than the limit shows whether any are left out.
-        let marked = marked(self.snapshot, self.engine, slot, INSPECTED_MAX + 1).await?;
-        let is_complete = marked.len() <= INSPECTED_MAX;
+        let marked = self.survey.marked(self.engine, slots, max + 1).await?.items;
+        let is_complete = marked.len() <= max;
         let mut has_work_by_id: BTreeMap<_, _> = marked.into_iter().map(|id| (id, true)).collect();
 
         // The timers for purging lie between the others.
-        let timers =
-            timers_before(self.snapshot, self.engine, slot, u64::MAX, 4 * INSPECTED_MAX).await?;
-        for InstanceTimer { id, due_us } in timers.into_iter().take(INSPECTED_MAX) {
+        let timers = self.survey.timers_before(self.engine, slots, u64::MAX, 4 * max).await?.items;
+        for InstanceTimer { id, due_us } in timers.into_iter().take(max) {
             *has_work_by_id.entry(id).or_default() |= due_us <= self.now_us;
         }
 
+        let instances = Vec::from_iter(has_work_by_id);
+        let inspections = Vec::from_iter(instances.chunks(IN_A_ROW_MAX).map(|some| self.inspect_all(some)));
+        let items = try_join_all(inspections).await?.into_iter().flatten().collect();
+        Ok(Findings { items, is_complete })
+    }
+
+    async fn inspect_all(&self, instances: &[(String, bool)]) -> Result<Vec<ListedProblem>, StoreFault> {
         let mut problems = Vec::new();
-        for (id, has_work) in has_work_by_id {
-            match self.inspect_instance(&id, has_work).await {
+        for (id, has_work) in instances {
+            match self.inspect_instance(id, *has_work).await {
                 // The history of another app is inspected by the runtimes that can read it.
                 Err(fault) if Lack::of(&fault).is_some() => {}
+                // The caller of a requested activity may be in a store that is down.
+                Err(StoreFault::Unavailable(_)) if !self.survey.skipped.is_empty() => {}
                 problem => problems.extend(problem?),
             }
         }
-        Ok(Findings { items: problems, is_complete })
+        Ok(problems)
     }
 
     async fn inspect_instance(
@@ -286,7 +301,7 @@ impl Search<'_> {
         &self,
         keys: &Keys,
     ) -> Result<Option<(Instance, ActivityRequest)>, StoreFault> {
-        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
+        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(limit(1)).next().await?;
         let Some(message) = first.map(|row| row.value) else { return Ok(None) };
         let (Some(caller), Ok(event)) = (message.requested_by, decoded(&message.event)) else {
             return Ok(None);
@@ -342,7 +357,7 @@ impl Search<'_> {
         keys: &Keys,
         instance: &Instance,
     ) -> Result<Option<u64>, StoreFault> {
-        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?;
+        let first = Scan::new(self.snapshot, &INBOX, keys.inbox()).limit(limit(1)).next().await?;
         let sent_us =
             first.and_then(|row| decoded(&row.value.event).ok()?.timestamp.as_ref().map(micros));
         let timers_due_us = instance
@@ -383,14 +398,15 @@ fn is_failure(event: &HistoryEvent) -> bool {
 
 /// The instances of `engine` that have work for its workers, or work in flight. A suspended one counts only while an activity runs.
 pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Result<u64, StoreFault> {
-    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
-    let snapshot = &*snapshot;
+    let survey = &Survey::new(workflows.hub()).await?;
+    let snapshot = &*survey.snapshot;
     let now_us = workflows.hub().now_us();
 
     let mut instances = BTreeSet::new();
-    for slot in 0..SLOTS {
-        let marked = marked(snapshot, engine, slot, SLOT_ROWS_MAX).await?;
-        let inspected = marked.iter().take(INSPECTED_MAX);
+    for slots in survey.slots(engine).await? {
+        let max = slots.share_of(SLOT_ROWS_MAX);
+        let marked = survey.marked(engine, slots, max).await?.items;
+        let inspected = marked.iter().take(slots.share_of(INSPECTED_MAX));
         let waiting =
             try_join_all(inspected.map(|id| waits_for_other_apps(snapshot, engine, id))).await?;
         for (at, id) in marked.into_iter().enumerate() {
@@ -400,7 +416,7 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
             }
         }
 
-        let due = timers_before(snapshot, engine, slot, now_us + 1, SLOT_ROWS_MAX).await?;
+        let due = survey.timers_before(engine, slots, now_us + 1, max).await?.items;
         instances.extend(due.into_iter().map(|timer| timer.id));
     }
 
@@ -418,7 +434,12 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
         }
     }
 
-    Ok(instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?)
+    let mut count = instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?;
+    // Only the processes of the app deliver its parcels, so it must not be scaled to zero while it has any.
+    if engine.is_code_of(engine.app()) && workflows.hub().directory().is_mapped(engine.app()) {
+        count += waiting_parcels(snapshot, engine.app()).await?;
+    }
+    Ok(count)
 }
 
 /// Whether the instance only waits for activities that other apps run. These count in their backlog.
@@ -430,7 +451,7 @@ async fn waits_for_other_apps(
     let keys = Keys::new(engine, id);
     let waits = |instance: Instance| instance.needs_owner() && !instance.needs_worker();
     Ok(current_record(snapshot, &keys).await?.is_some_and(waits)
-        && Scan::new(snapshot, &INBOX, keys.inbox()).limit(rows(1)).next().await?.is_none())
+        && Scan::new(snapshot, &INBOX, keys.inbox()).limit(limit(1)).next().await?.is_none())
 }
 
 /// The number of running instances of each of `apps` that has any instance or is in `running`.
@@ -439,7 +460,7 @@ pub(crate) async fn gauges(
     apps: &Apps,
     running: BTreeSet<String>,
 ) -> Result<Vec<Sample>, StoreFault> {
-    let snapshot = workflows.hub().space.snapshot(Level::Linearizable).await?;
+    let snapshot = Survey::new(workflows.hub()).await?.snapshot;
     let stored = stored_engines(&*snapshot, &BY_STATUS, |(engine, ..)| engine.into()).await?;
     let mut shown = BTreeSet::from_iter(running.into_iter().map(StorageName::from_text));
     shown.extend(stored.iter().map(|engine| engine.app().clone()));
@@ -468,46 +489,6 @@ async fn with_status(
     status: OrchestrationStatus,
 ) -> Result<Vec<String>, StoreFault> {
     let range = BY_STATUS.range(&(engine.clone(), listed(status).unwrap_or_default()));
-    let scanned = Scan::new(snapshot, &BY_STATUS, range).limit(rows(COUNTED_MAX)).rows().await?;
+    let scanned = Scan::new(snapshot, &BY_STATUS, range).limit(limit(COUNTED_MAX)).rows().await?;
     Ok(scanned.into_iter().map(|row| row.key).map(|(.., id)| id).collect())
-}
-
-async fn marked(
-    snapshot: &dyn Snapshot,
-    engine: &EngineName,
-    slot: u32,
-    max: usize,
-) -> Result<Vec<String>, StoreFault> {
-    let scanned = Scan::new(snapshot, &MARKS, MARKS.range(&(engine.clone(), slot)))
-        .limit(rows(max))
-        .rows()
-        .await?;
-    Ok(scanned.into_iter().map(|row| row.key).map(|(.., id)| id).collect())
-}
-
-/// The earliest timers before `end_us`. Those for purging count towards `max`, but are left out.
-async fn timers_before(
-    snapshot: &dyn Snapshot,
-    engine: &EngineName,
-    slot: u32,
-    end_us: u64,
-    max: usize,
-) -> Result<Vec<InstanceTimer>, StoreFault> {
-    let at = |time_us: u64| TIMERS.start_with(&(engine.clone(), slot, time_us));
-    let scanned = Scan::new(snapshot, &TIMERS, KeyRange::new(at(0), at(end_us)))
-        .limit(rows(max))
-        .rows()
-        .await?;
-    let mut timers = Vec::new();
-    for row in scanned {
-        let (_, _, due_us, id, number) = row.key;
-        if number != PURGE_TIMER {
-            timers.push(InstanceTimer { id, due_us });
-        }
-    }
-    Ok(timers)
-}
-
-const fn rows(rows: usize) -> Limit {
-    Limit { rows, bytes: 2 << 20 }
 }

@@ -1,5 +1,6 @@
 //! What the instances of an extension have beyond workflows in code: commands, held keys, and an index of custom statuses.
 
+use super::survey::Survey;
 use crate::{
     error::WorkflowError,
     extension::{COMMAND_PREFIX, Extension},
@@ -12,7 +13,7 @@ use crate::{
 };
 use bytes::Bytes;
 use outrigger_kernel::StorageName;
-use outrigger_keyspace::{Level, StoreFault, Tx, Write};
+use outrigger_keyspace::{StoreFault, Tx, Write};
 use outrigger_proto::workflows::{EventRaisedEvent, history_event::EventType};
 
 use outrigger_work::{Limit, Scan};
@@ -81,6 +82,7 @@ impl Workflows {
     }
 
     /// The instances of `extension` that have a custom status and have not ended, with their apps and ids. `self` may be of any app.
+    /// Those in a workflow store that is down are left out.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -89,7 +91,7 @@ impl Workflows {
         extension: Extension,
         is_wanted: impl Fn(&StorageName) -> bool,
     ) -> Result<Vec<(StorageName, String, Instance)>, StoreFault> {
-        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        let snapshot = Survey::new(self.hub()).await?.snapshot;
         let mut noted = Vec::new();
         for name in stored_engines(&*snapshot, &NOTED, |key| key.0.into()).await? {
             let app = name.app();

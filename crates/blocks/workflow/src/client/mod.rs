@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `operations.rs`, `signal.rs` | start, raise, terminate, suspend and resume; signal-with-start |
 //! | `get.rs`, `waits.rs`, `stuck.rs` | reading an instance; what it waits for; why it makes no progress |
+//! | `survey.rs` | the instances that have work or a timer |
 //! | `listing.rs` | pages of instances, by id or by time |
 //! | `purge.rs`, `rerun.rs` | deleting instances; copying one |
 //! | `functions.rs`, `query.rs`, `steps.rs` | signals, updates and cancellation of durable functions; their queries; the requests of their steps |
@@ -20,6 +21,7 @@ mod rerun;
 mod signal;
 mod steps;
 mod stuck;
+pub(crate) mod survey;
 mod waits;
 
 pub(crate) use functions::FunctionError;

@@ -1,18 +1,18 @@
 //! Finds workflow instances that are stuck, and diagnoses why.
 
-use super::waits::{Awaited, Wait};
+use super::{survey::Survey, waits::{Awaited, Wait}};
 use crate::{
     error::WorkflowError,
     findings::Findings,
     hub::{Action, Subject},
     names::EngineName,
     read::current_record,
-    record::{FailingActivity, Instance, PURGE_TIMER, listed},
-    tables::{BY_STATUS, Batch, Keys, MARKS, SLOTS, TIMERS},
+    record::{FailingActivity, Instance, listed},
+    tables::{BY_STATUS, Batch, Keys, SLOTS},
     turn::{outcomes, pause},
     workflows::Workflows,
 };
-use outrigger_keyspace::{Direction, Level, Record, Snapshot, StoreFault};
+use outrigger_keyspace::{Direction, Record, Snapshot, StoreFault};
 use outrigger_proto::workflows::{
     HistoryEvent, OrchestrationStatus, TimerCreatedEvent, history_event::EventType,
     timer_created_event::Origin,
@@ -92,7 +92,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl Workflows {
-    /// Returns the stuck instances. If many are active, only some are inspected.
+    /// Returns the stuck instances. If many are active, or a store is down, only some are inspected.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -100,15 +100,16 @@ impl Workflows {
         self.hub().access.authorize(Action::Get, Subject::All).await?;
         let has_workers = self.workers() > 0
             || !self.hub().ownership.members(&self.hub().engine).await?.is_empty();
-        let snapshot = self.hub().space.snapshot(Level::Linearizable).await?;
+        let survey = Survey::new(self.hub()).await?;
+        let snapshot = &survey.snapshot;
         let Findings { items: active, is_complete } =
-            active_instances(&*snapshot, &self.hub().engine, self.hub().now_us()).await?;
+            active_instances(&survey, &self.hub().engine, self.hub().now_us()).await?;
         let mut stuck = Vec::new();
         let blocked_by = self.hub().workers.blocked_by();
         for (id, has_work) in active {
             let keys = Keys::new(&self.hub().engine, &id);
             // An activity that another app requested has no record.
-            let instance = current_record(&*snapshot, &keys).await?.unwrap_or_default();
+            let instance = current_record(&**snapshot, &keys).await?.unwrap_or_default();
             if instance.has_ended() || instance.is_suspended {
                 continue;
             }
@@ -127,7 +128,7 @@ impl Workflows {
             } else if let Some(engine) = self.absent_app(&id, &instance).await? {
                 Some(Obstacle::NoWorkerOf(engine.into()))
             } else {
-                let events = last_events(&*snapshot, &keys, TURNS_MAX).await?;
+                let events = last_events(&**snapshot, &keys, TURNS_MAX).await?;
                 failing(&events)
                     .or_else(|| failing_in_runs(&instance, &events, FAILURES_MIN))
                     .or_else(|| interrupted(&instance, &events))
@@ -168,40 +169,32 @@ fn has_unclaimed(instance: &Instance) -> bool {
 
 /// The instances that wait for a worker (`true`) or for something else (`false`).
 async fn active_instances(
-    snapshot: &dyn Snapshot,
+    survey: &Survey,
     engine: &EngineName,
     now_us: u64,
 ) -> Result<Findings<BTreeMap<String, bool>>, StoreFault> {
     let mut active = BTreeMap::new();
     let mut is_complete = true;
-    for slot in 0..SLOTS {
-        let prefix = (engine.clone(), slot);
-        let marks = MARKS.range(&prefix);
-        let timers = TIMERS.range(&prefix);
-        let marks = snapshot.scan(&marks, INSPECTED_MAX, Direction::Forward).await?;
-        let timers = snapshot.scan(&timers, INSPECTED_MAX, Direction::Forward).await?;
-        is_complete &= !marks.more && !timers.more;
-        for entry in marks.entries {
-            let (_, _, instance) = MARKS.decode_key(&entry.key)?;
-            active.insert(instance, true);
-        }
-
-        for entry in timers.entries {
-            let (_, _, due_us, instance, number) = TIMERS.decode_key(&entry.key)?;
-            if number != PURGE_TIMER {
-                *active.entry(instance).or_default() |= due_us <= now_us;
-            }
+    for slots in survey.slots(engine).await? {
+        let max = slots.share_of(INSPECTED_MAX);
+        let marked = survey.marked(engine, slots, max).await?;
+        let timers = survey.timers_before(engine, slots, u64::MAX, max).await?;
+        is_complete &= marked.is_complete && timers.is_complete;
+        active.extend(marked.items.into_iter().map(|id| (id, true)));
+        for timer in timers.items {
+            *active.entry(timer.id).or_default() |= timer.due_us <= now_us;
         }
     }
 
     let running = listed(OrchestrationStatus::Running).unwrap_or_default();
     let running = BY_STATUS.range(&(engine.clone(), running));
     let max = INSPECTED_MAX * SLOTS as usize;
-    let running = snapshot.scan(&running, max, Direction::Forward).await?;
+    let running = survey.snapshot.scan(&running, max, Direction::Forward).await?;
     for entry in running.entries {
         active.entry(BY_STATUS.decode_key(&entry.key)?.2).or_default();
     }
-    Ok(Findings { items: active, is_complete: is_complete && !running.more })
+    is_complete &= !running.more && survey.skipped.is_empty();
+    Ok(Findings { items: active, is_complete })
 }
 
 /// The events of the last `turns` turns.

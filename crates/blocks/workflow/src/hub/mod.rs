@@ -7,6 +7,7 @@
 //! | `documents.rs` | the settings of `Workflow` and `Saga` documents |
 //! | `ownership.rs` | the slots and the session of this process; which instances are offered to it |
 //! | `mailboxes.rs` | the signals to runners |
+//! | `shares.rs` | the permits that the runners of one store share |
 //! | `activities.rs` | the activities in flight |
 //! | `observer.rs` | what is told to metrics and traces |
 //!
@@ -19,6 +20,7 @@ mod documents;
 mod mailboxes;
 mod observer;
 mod ownership;
+mod shares;
 
 pub(crate) use access::{DENIED_MESSAGE, DENIED_TYPE};
 pub use action::Action;
@@ -50,17 +52,16 @@ use outrigger_proto::workflows::{HistoryEvent, OrchestrationStatus};
 use outrigger_resources::saga::Flow;
 use outrigger_work::Tracker;
 use parking_lot::Mutex;
+use shares::{Share, Shares};
 use std::{
     sync::{Arc, OnceLock, atomic::AtomicBool},
     time::Duration,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 /// The total size of the waiting instances that stay in memory.
 const CACHE_BYTES: usize = 32 << 20;
-/// How many runners may hold a large history or inbox that no memory budget covers yet.
-const READERS_MAX: usize = 16;
 
 /// Starts the runner of an instance. Runners are built on the hub, so it is given this instead of knowing them.
 pub(crate) type StartRunner = fn(&Arc<Hub>, &str, Mailbox);
@@ -105,7 +106,7 @@ pub(crate) struct Hub {
     pub(crate) mailboxes: Mailboxes,
     start_runner: StartRunner,
     pub(crate) cache: Budget,
-    pub(crate) readers: Arc<Semaphore>,
+    shares: Shares,
 
     /// Cancelled when the process is about to stop.
     pub(crate) leaving: CancellationToken,
@@ -163,7 +164,7 @@ impl Hub {
             mailboxes: Mailboxes::default(),
             start_runner,
             cache: Budget::new(CACHE_BYTES),
-            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            shares: Shares::default(),
             leaving: CancellationToken::new(),
             stop,
             space,
@@ -295,14 +296,25 @@ impl Hub {
         self.ownership.offered.lock().contains_key(instance) && self.takes_offers()
     }
 
+    /// What the instance shares with the others of its store.
+    pub(crate) fn share_of(&self, instance: &str) -> Arc<Share> {
+        self.shares.of(self.directory().store_of(&self.engine, instance))
+    }
+
+    /// Waits until few enough instances are being woken. The result is held while `instance` is.
+    pub(crate) async fn pace(&self, instance: &str) -> Option<OwnedSemaphorePermit> {
+        let waking = Arc::clone(&self.share_of(instance).waking);
+        waking.acquire_owned().await.ok()
+    }
+
     /// Wakes an instance once few enough others are being woken.
     pub(crate) async fn wake_in_turn(self: &Arc<Self>, instance: &str) {
-        self.signal(instance, Signal::Woken { pace: self.ownership.pace().await, retries: false });
+        self.signal(instance, Signal::Woken { pace: self.pace(instance).await, retries: false });
     }
 
     /// The same, and work that the workers could not run is sent to them again.
     pub(crate) async fn retry_in_turn(self: &Arc<Self>, instance: &str) {
-        self.signal(instance, Signal::Woken { pace: self.ownership.pace().await, retries: true });
+        self.signal(instance, Signal::Woken { pace: self.pace(instance).await, retries: true });
     }
 
     /// See [`Access::admits`]. The observer is told the decision.

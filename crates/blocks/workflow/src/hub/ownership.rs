@@ -18,7 +18,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The name of the lock store that holds the groups of workflows.
@@ -27,8 +27,6 @@ const STORE: &str = "workflows";
 const PARTITIONS_STORE: &str = "workflow-partitions";
 /// The timeout of a request to the store.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// How many instances are being woken at once, so that a backlog does not become as many runners.
-const WAKING_MAX: usize = 256;
 
 /// The slots of one app, as one process has them.
 pub(crate) struct Ownership {
@@ -56,7 +54,6 @@ pub(crate) struct Ownership {
     pub(crate) draining: CancellationToken,
     /// Cancelled when it gives up its claims too.
     pub(crate) closed: CancellationToken,
-    waking: Arc<Semaphore>,
     /// The instances that have offers, with the revisions of those.
     pub(crate) offered: Mutex<BTreeMap<String, u64>>,
     /// The sessions of other processes that have claims, each with the instances that wait for its end.
@@ -82,7 +79,6 @@ impl Ownership {
             workers: watch::Sender::new(()),
             draining: CancellationToken::new(),
             closed: CancellationToken::new(),
-            waking: Arc::new(Semaphore::new(WAKING_MAX)),
             offered: Mutex::default(),
             claimants: Mutex::default(),
         }
@@ -146,11 +142,6 @@ impl Ownership {
     /// Changes when a worker connects or disconnects.
     pub(crate) fn worker_changes(&self) -> watch::Receiver<()> {
         self.workers.subscribe()
-    }
-
-    /// Waits until few enough instances are being woken. The result is held while one more is.
-    pub(crate) async fn pace(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.waking).acquire_owned().await.ok()
     }
 
     /// The members of the group of `engine`: the processes that have had a worker in the last seconds.

@@ -48,6 +48,7 @@ pub use directory::StoreAccess;
 pub use guard::{WrongStore, added_stores, check_store, identifying_ranges, name_of_store};
 pub(crate) use layout::{Partition, slot_of_partition};
 pub(crate) use map::PARTITIONS;
+pub(crate) use relay::waiting_parcels;
 pub(crate) use snapshot::Skipped;
 pub use tables::STORE_HOLDERS;
 pub(crate) use split::{Conditional, Unchanged};

@@ -14,7 +14,7 @@ use crate::{tables::Keys, transaction::transact};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
-    KeyRange, Level, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
+    Direction, KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, planted::Bug, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -81,6 +81,15 @@ async fn destinations(
             _ => return Ok(found),
         }
     }
+}
+
+/// How many parcels wait for the relays of `app`. It counts only the first.
+pub(crate) async fn waiting_parcels(snapshot: &dyn Snapshot, app: &StorageName) -> Result<u64, StoreFault> {
+    let mut count = 0;
+    for range in [OUTBOX.range(&(app.clone(),)), OUTBOX.range(&(app.clone(), PARTITIONS))] {
+        count += snapshot.scan(&range, BATCH.rows, Direction::Forward).await?.entries.len() as u64;
+    }
+    Ok(count)
 }
 
 fn parcels(source: &Partition, destination: &Partition) -> KeyRange {

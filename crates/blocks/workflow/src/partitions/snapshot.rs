@@ -26,11 +26,25 @@ const SKIPPING_ROWS: usize = 1_000;
 
 /// The stores that scans have left out because they could not be read, each with the reason.
 #[derive(Debug, Default)]
-pub(crate) struct Skipped(Mutex<BTreeMap<String, String>>);
+pub(crate) struct Skipped(Mutex<BTreeMap<(StorageName, String), String>>);
 
 impl Skipped {
+    /// By their names.
     pub(crate) fn stores(&self) -> BTreeMap<String, String> {
+        self.0.lock().iter().map(|((_, name), why)| (name.clone(), why.clone())).collect()
+    }
+
+    /// By their apps and names.
+    pub(crate) fn stores_by_app(&self) -> BTreeMap<(StorageName, String), String> {
         self.0.lock().clone()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub(super) fn has(&self, app: &StorageName, name: &str) -> bool {
+        self.0.lock().contains_key(&(app.clone(), name.to_owned()))
     }
 }
 
@@ -310,7 +324,7 @@ impl RoutedSnapshot {
                 let (Some(skipped), Some(entry)) = (&self.skipped, map.store(*store)) else {
                     return Err(error);
                 };
-                skipped.0.lock().insert(entry.name.clone(), error.to_string());
+                skipped.0.lock().insert((app.clone(), entry.name.clone()), error.to_string());
                 failed.insert(*store);
             }
         }

@@ -232,7 +232,7 @@ fn watch_claim(hub: &Arc<Hub>, session: &str, instance: &str) {
 async fn watch_claimant(hub: &Arc<Hub>, session: String) {
     for instance in hub.ownership.claimant_ended(&session).await {
         let session = session.clone();
-        let pace = hub.ownership.pace().await;
+        let pace = hub.pace(&instance).await;
         hub.signal(&instance, Signal::SessionEnded { session, pace });
     }
 }

@@ -183,7 +183,8 @@ impl Runner {
 
     async fn begin_reading(&mut self) {
         if self.reading.is_none() {
-            self.reading = Arc::clone(&self.hub.readers).acquire_owned().await.ok();
+            let readers = Arc::clone(&self.hub.share_of(&self.keys.instance).readers);
+            self.reading = readers.acquire_owned().await.ok();
         }
     }
 

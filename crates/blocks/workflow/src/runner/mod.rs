@@ -61,6 +61,7 @@ use crate::{
 };
 use outrigger_kernel::{Deadline, sandbox::InFlight, within};
 use outrigger_keyspace::StoreFault;
+use outrigger_work::LoopBackoff;
 use state::{Next, Runner};
 use std::{sync::Arc, time::Duration};
 
@@ -72,6 +73,8 @@ const LONG_LINGER: Duration = Duration::from_secs(60);
 const RUNNER_BYTES: usize = 16 << 10;
 /// The delay before a retry after a store error.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// What that grows to while one of several stores is down.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// Starts the runner of `instance`.
 pub(crate) fn spawn_runner(hub: &Arc<Hub>, instance: &str, mailbox: Mailbox) {
@@ -92,6 +95,7 @@ impl Runner {
             drop(in_flight);
             self.reading = None;
             self.pace = None;
+            self.failures = if next.is_ok() { 0 } else { self.failures.saturating_add(1) };
             match next {
                 Ok(Next::Again) => {}
                 Ok(Next::Wait) if self.wait().await => return,
@@ -209,10 +213,18 @@ impl Runner {
     async fn recover(&mut self, fault: StoreFault) {
         self.tickets.clear();
         self.invalidate();
-        if !self.refuse_starts(&fault.clone().into()) {
-            tracing::warn!(instance = self.keys.instance, error = %fault, "the store failed for a workflow; retrying");
-            self.hub.world().sleep(RETRY_DELAY).await;
+        if self.refuse_starts(&fault.clone().into()) {
+            return;
         }
+
+        // The instances of a store that is down must leave the process and its log to those of the others.
+        let hub = &self.hub;
+        let has_stores = hub.directory().is_mapped(hub.engine.app());
+        if !has_stores || hub.share_of(&self.keys.instance).may_warn(hub.world().mono()) {
+            tracing::warn!(instance = self.keys.instance, error = %fault, "the store failed for a workflow; retrying");
+        }
+        let longest = if has_stores { RETRY_DELAY_MAX } else { RETRY_DELAY };
+        hub.world().sleep(LoopBackoff::new(RETRY_DELAY, longest).after(self.failures)).await;
     }
 }
 

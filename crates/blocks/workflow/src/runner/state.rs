@@ -70,6 +70,8 @@ pub(super) struct Runner {
     /// How many times in a row a worker could not receive the turn, and when that last happened.
     pub(super) refusals: u32,
     pub(super) refused_at: Mono,
+    /// How many steps in a row the store has failed.
+    pub(super) failures: u32,
 }
 
 /// The creation of an instance, until its first turn is stored or no longer waited for.
@@ -114,6 +116,7 @@ impl Runner {
             retries: false,
             refusals: 0,
             refused_at: Mono::default(),
+            failures: 0,
         }
     }
 

@@ -17,6 +17,9 @@ pub struct WorkflowCount {
     /// Why instances may be missing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The workflow stores that could not be read. Their instances are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_stores: Vec<String>,
 }
 
 /// The instances that have an error, by cause.
@@ -32,6 +35,9 @@ pub struct WorkflowFailures {
     /// Why instances may be missing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The workflow stores that could not be read. Their instances are missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_stores: Vec<String>,
 }
 
 /// The instances whose errors have one cause.

@@ -13,7 +13,7 @@ use super::{
     parameters::AppQuery,
 };
 use crate::{
-    client::Order, findings::Findings, index::Filter, record::Instance, search::FailureGroup,
+    client::Order, findings::Findings, index::Filter, partitions::Skipped, record::Instance, search::FailureGroup,
     time::shown_time, workflows::Workflows,
 };
 use outrigger_server::{
@@ -21,6 +21,7 @@ use outrigger_server::{
     http::{Exchange, Request, answer::Json},
     routes,
 };
+use std::sync::Arc;
 
 /// The size of a page unless the request sets one.
 const LIMIT: usize = 100;
@@ -68,14 +69,33 @@ async fn list(
 
     let (filter, mut warnings) = query.lenient_filter(&*x.host.world)?;
     let limit = page.limit.get().and_then(|text| text.parse().ok()).unwrap_or(LIMIT);
-    let workflows = find(x.host, page.app_id.get())?;
+    let (workflows, skipped) = searched(x, page.app_id.get()).await?;
     warnings.extend(warnings_for(&workflows, &filter).await?);
 
     let found = workflows.search(&filter, order, page.after.get(), limit).await;
     let found = found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let workflows =
         found.instances.into_iter().map(|(id, instance)| listed(id, instance)).collect();
-    Ok(Json(WorkflowPage { workflows, next: found.next, warnings }))
+    let unavailable_stores = unavailable(&skipped, &mut warnings);
+    Ok(Json(WorkflowPage { workflows, next: found.next, warnings, unavailable_stores }))
+}
+
+/// The workflows of the app `app_id`, and the stores that a search among them leaves out.
+async fn searched(x: &Exchange<'_>, app_id: Option<&str>) -> Result<(Workflows, Arc<Skipped>), Fault> {
+    let skipped = Arc::default();
+    let workflows = find(x.host, app_id)?.skipping(&skipped).await;
+    Ok((workflows.map_err(|failure| fault(&codes::WORKFLOW_GET, &failure.into()))?, skipped))
+}
+
+/// The names of the `skipped` stores. Adds a warning for each.
+fn unavailable(skipped: &Skipped, warnings: &mut Vec<String>) -> Vec<String> {
+    let names = Vec::from_iter(skipped.stores().into_keys());
+    for name in &names {
+        warnings.push(format!(
+            "this is incomplete: the workflow store {name:?} cannot be read, so its instances are missing"
+        ));
+    }
+    names
 }
 
 /// Why a search may miss instances. Ask first: the cause may be over by the end of the search.
@@ -105,11 +125,13 @@ async fn count(
 ) -> Result<Json<WorkflowCount>, Fault> {
     let query = request.query();
     let filter = query.filter(&*x.host.world)?;
-    let workflows = find(x.host, query.rest.app_id.get())?;
-    let warnings = warnings_for(&workflows, &filter).await?;
+    let (workflows, skipped) = searched(x, query.rest.app_id.get()).await?;
+    let mut warnings = warnings_for(&workflows, &filter).await?;
     let count = workflows.count(&filter).await;
     let count = count.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
-    Ok(Json(WorkflowCount { count: count.instances, is_complete: count.is_complete, warnings }))
+    let unavailable_stores = unavailable(&skipped, &mut warnings);
+    let is_complete = count.is_complete && unavailable_stores.is_empty();
+    Ok(Json(WorkflowCount { count: count.instances, is_complete, warnings, unavailable_stores }))
 }
 
 async fn failures(
@@ -118,13 +140,15 @@ async fn failures(
 ) -> Result<Json<WorkflowFailures>, Fault> {
     let query = request.query();
     let filter = query.filter(&*x.host.world)?;
-    let workflows = find(x.host, query.rest.app_id.get())?;
-    let warnings = warnings_for(&workflows, &filter).await?;
+    let (workflows, skipped) = searched(x, query.rest.app_id.get()).await?;
+    let mut warnings = warnings_for(&workflows, &filter).await?;
     let found = workflows.failures(&filter).await;
     let Findings { items: groups, is_complete } =
         found.map_err(|error| fault(&codes::WORKFLOW_GET, &error))?;
     let groups = groups.iter().filter_map(|group| shown(group, &filter)).collect();
-    Ok(Json(WorkflowFailures { groups, is_complete, warnings }))
+    let unavailable_stores = unavailable(&skipped, &mut warnings);
+    let is_complete = is_complete && unavailable_stores.is_empty();
+    Ok(Json(WorkflowFailures { groups, is_complete, warnings, unavailable_stores }))
 }
 
 /// A group among the instances that `filter` selects.

@@ -5,7 +5,7 @@ use crate::api::{
     messages::ListedWorkflow,
     search::{FilterQuery, Filtered, ListWorkflows, PageQuery},
 };
-use outrigger_command::{client::Client, failure::Failure, output};
+use outrigger_command::{client::Client, failure::{Exit, Failure}, output};
 use outrigger_server::http::Operation;
 
 // The flags of a filter. A doc comment here would replace the help of the commands that flatten it.
@@ -111,6 +111,10 @@ pub(super) struct Pages {
     /// As the API names it.
     order: &'static str,
     position: Position,
+    /// Whether a page may lack the instances of a store that is down.
+    accepts_gaps: bool,
+    /// The warnings that have been printed. Most pages have the same.
+    warnings: Vec<String>,
 }
 
 enum Position {
@@ -121,7 +125,12 @@ enum Position {
 
 impl Pages {
     pub(super) fn new(search: &Search, order: &'static str) -> Result<Self, Failure> {
-        Ok(Self { conditions: search.conditions()?, order, position: Position::Start })
+        Ok(Self { conditions: search.conditions()?, order, position: Position::Start, accepts_gaps: false, warnings: Vec::new() })
+    }
+
+    /// For pages that are only shown: a store that is down is then a warning, and no failure.
+    pub(super) fn accepting_gaps(self) -> Self {
+        Self { accepts_gaps: true, ..self }
     }
 
     pub(super) fn has_more(&self) -> bool {
@@ -139,7 +148,6 @@ impl Pages {
             Position::After(position) => Some(position.clone()),
             Position::End => return Ok(Vec::new()),
         };
-        let is_first = after.is_none();
         let page = PageQuery {
             order: Some(self.order.to_owned()).into(),
             limit: Some(limit).into(),
@@ -148,11 +156,17 @@ impl Pages {
         };
 
         let query = Filtered::new(self.conditions.clone(), page);
-        let page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
-        // Every page has the same warnings.
-        if is_first {
-            warn(&page.warnings);
+        let mut page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
+        if !self.accepts_gaps && !page.unavailable_stores.is_empty() {
+            let stores = page.unavailable_stores.join(", ");
+            let failure = Failure::new("OUTR-0036", Exit::Unavailable, "not all instances can be listed");
+            let failure = failure.why(format!("these workflow stores cannot be read: {stores}"));
+            return Err(failure.help("try again when `outrigger workflow stores` shows that they respond"));
         }
+
+        page.warnings.retain(|warning| !self.warnings.contains(warning));
+        warn(&page.warnings);
+        self.warnings.append(&mut page.warnings);
         self.position = page.next.map_or(Position::End, Position::After);
         Ok(page.workflows)
     }

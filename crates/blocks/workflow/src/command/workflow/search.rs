@@ -73,7 +73,7 @@ pub(super) async fn list(
         None => DEFAULT_LIMIT,
     } as usize;
 
-    let mut pages = Pages::new(search, "newest")?;
+    let mut pages = Pages::new(search, "newest")?.accepting_gaps();
     let mut found = Vec::new();
     while pages.has_more() && found.len() < limit {
         found.extend(pages.next(client, limit - found.len()).await?);
@@ -107,7 +107,7 @@ pub(super) async fn count(
     let counted = CountWorkflows::call(client, []).query(&query).send("workflows").await?;
     output::done(format, &counted.count.to_string(), "count", &counted);
     warn(&counted.warnings);
-    if !counted.is_complete {
+    if !counted.is_complete && counted.unavailable_stores.is_empty() {
         output::note("There was no time to count all instances: select fewer, as with --since.");
     }
     Ok(())
@@ -130,9 +130,9 @@ pub(super) async fn failures(
     }
 
     warn(&found.warnings);
-    if !found.is_complete {
+    if !found.is_complete && found.unavailable_stores.is_empty() {
         output::note("Not all failures were counted: select fewer, as with --name.");
-    } else if found.groups.is_empty() {
+    } else if found.is_complete && found.groups.is_empty() {
         output::note("No instance that matches has an error.");
     }
     Ok(())
