@@ -73,7 +73,12 @@ impl Sagas<'_> {
             return false;
         }
         let storage_name = app.storage_name();
-        let asking = Box::pin(renamed_triggers::is_quiet(space, app.host.map(|host| &**host), &storage_name, name));
+        let asking = Box::pin(renamed_triggers::is_quiet(
+            space,
+            app.host.map(|host| &**host),
+            &storage_name,
+            name,
+        ));
         !matches!(app.while_store_responds(asking).await, Ok(Ok(true)))
     }
 

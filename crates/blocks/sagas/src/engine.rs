@@ -411,9 +411,14 @@ pub(crate) async fn definition_rows(
 /// The versions among `definitions` that have a step with locks.
 fn locking_versions(definitions: &[Stored]) -> BTreeSet<String> {
     let has_locks = |stored: &&Stored| {
-        serde_json::from_str::<Definition>(&stored.json).is_ok_and(|definition| definition.has_locks())
+        serde_json::from_str::<Definition>(&stored.json)
+            .is_ok_and(|definition| definition.has_locks())
     };
-    definitions.iter().filter(has_locks).map(|stored| short_hash([stored.json.as_bytes()])).collect()
+    definitions
+        .iter()
+        .filter(has_locks)
+        .map(|stored| short_hash([stored.json.as_bytes()]))
+        .collect()
 }
 
 pub(crate) fn reply_topics_of(definitions: Vec<Stored>) -> BTreeSet<TopicName> {

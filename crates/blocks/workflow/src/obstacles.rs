@@ -54,7 +54,9 @@ impl Workflows {
             return Ok(obstacles);
         }
         if has_earlier_release(self.hub()).await? {
-            obstacles.push("a runtime of a release before 0.5 uses the main store: upgrade it".to_owned());
+            obstacles.push(
+                "a runtime of a release before 0.5 uses the main store: upgrade it".to_owned(),
+            );
         }
         for engine in self.engines() {
             obstacles.extend(Box::pin(engine.obstacles_in_engine()).await?);
@@ -83,7 +85,8 @@ impl Workflows {
         }
 
         let locking = self.locking_versions();
-        let is_bound = |instance: &Instance| instance.is_queued() || locking.contains(&instance.version);
+        let is_bound =
+            |instance: &Instance| instance.is_queued() || locking.contains(&instance.version);
         // Only a retried instance is queued while it runs, so an app without flows and locks is spared reading all the running ones.
         let may_run = !locking.is_empty() || !hub.documents.flows.is_empty();
         for status in [Pending, Suspended, Stalled].into_iter().chain(may_run.then_some(Running)) {

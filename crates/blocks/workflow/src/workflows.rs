@@ -180,7 +180,8 @@ impl Workflows {
             extension: hub.extension().copied(),
             lease: hub.ownership.lease,
         };
-        let mut copy = Hub::new(scope, Arc::clone(&hub.vault), Arc::clone(&hub.documents), spawn_runner);
+        let mut copy =
+            Hub::new(scope, Arc::clone(&hub.vault), Arc::clone(&hub.documents), spawn_runner);
         copy.space = hub.vault.space_skipping(Arc::clone(skipped));
         Self::around(copy)
     }

@@ -196,7 +196,12 @@ async fn find_in_reply_group(
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn is_quiet(space: &Space, host: Option<&Host>, app: &StorageName, name: &str) -> Result<bool, WorkflowError> {
+pub async fn is_quiet(
+    space: &Space,
+    host: Option<&Host>,
+    app: &StorageName,
+    name: &str,
+) -> Result<bool, WorkflowError> {
     let workflows = match host.and_then(Workflows::of) {
         Some(workflows) => workflows.clone(),
         None => Workflows::new(space.clone(), app),

@@ -89,7 +89,8 @@ pub(super) async fn start_or_signal(
         return start_instance(host, request, workflows, (start, raised), receipt).await;
     };
     if workflows.hub().has_stores().await.map_err(start_fault)? {
-        return Box::pin(start_in_partition((host, request), workflows, key, (start, raised))).await;
+        return Box::pin(start_in_partition((host, request), workflows, key, (start, raised)))
+            .await;
     }
     if start.id.is_empty() {
         start.id = workflows.hub().new_id();

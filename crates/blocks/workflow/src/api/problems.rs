@@ -4,7 +4,10 @@
 //! than their last turns only if those show failures.
 
 use crate::{
-    client::{Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events, survey::{InstanceTimer, SlotSet, Survey, limit}},
+    client::{
+        Obstacle, TURNS_MAX, failing, failing_in_runs, interrupted, last_events,
+        survey::{InstanceTimer, SlotSet, Survey, limit},
+    },
     events::decoded,
     findings::Findings,
     flow,
@@ -87,7 +90,8 @@ pub(crate) async fn problems(
         let search = Search { survey, snapshot, engine, now_us, has_workers, is_app_running };
         let app = engine.app();
         let slots = survey.slots(engine).await?;
-        let slots = try_join_all(slots.into_iter().map(|slots| search.inspect_slots(slots))).await?;
+        let slots =
+            try_join_all(slots.into_iter().map(|slots| search.inspect_slots(slots))).await?;
 
         if has_workers && slots.iter().any(|slot| !slot.is_complete) {
             let what = "not all workflow instances were checked";
@@ -103,7 +107,11 @@ pub(crate) async fn problems(
         if apps.contains(&app) {
             let what = format!("the instances in the workflow store {store:?} were not checked");
             let problem = ListedProblem::new(Severity::Warning, "not-checked", &app, what);
-            problems.push(problem.cause(why).next(command_line("workflow stores", &[], Some(&app))));
+            problems.push(problem.cause(why).next(command_line(
+                "workflow stores",
+                &[],
+                Some(&app),
+            )));
         }
     }
     problems.extend(super::queues::problems(workflows, apps).await?);
@@ -169,7 +177,10 @@ struct RunningActivity {
 
 impl Search<'_> {
     /// The problems in some slots. They are complete if all of their instances with work were inspected.
-    async fn inspect_slots(&self, slots: SlotSet) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
+    async fn inspect_slots(
+        &self,
+        slots: SlotSet,
+    ) -> Result<Findings<Vec<ListedProblem>>, StoreFault> {
         let max = slots.share_of(INSPECTED_MAX);
         // One more than the limit shows whether any are left out.
         let marked = self.survey.marked(self.engine, slots, max + 1).await?.items;
@@ -183,12 +194,16 @@ impl Search<'_> {
         }
 
         let instances = Vec::from_iter(has_work_by_id);
-        let inspections = Vec::from_iter(instances.chunks(IN_A_ROW_MAX).map(|some| self.inspect_all(some)));
+        let inspections =
+            Vec::from_iter(instances.chunks(IN_A_ROW_MAX).map(|some| self.inspect_all(some)));
         let items = try_join_all(inspections).await?.into_iter().flatten().collect();
         Ok(Findings { items, is_complete })
     }
 
-    async fn inspect_all(&self, instances: &[(String, bool)]) -> Result<Vec<ListedProblem>, StoreFault> {
+    async fn inspect_all(
+        &self,
+        instances: &[(String, bool)],
+    ) -> Result<Vec<ListedProblem>, StoreFault> {
         let mut problems = Vec::new();
         for (id, has_work) in instances {
             match self.inspect_instance(id, *has_work).await {
@@ -434,7 +449,8 @@ pub(crate) async fn backlog(workflows: &Workflows, engine: &EngineName) -> Resul
         }
     }
 
-    let mut count = instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?;
+    let mut count =
+        instances.len() as u64 + flow::report::due_gates(snapshot, engine, now_us).await?;
     // Only the processes of the app deliver its parcels, so it must not be scaled to zero while it has any.
     if engine.is_code_of(engine.app()) && workflows.hub().directory().is_mapped(engine.app()) {
         count += waiting_parcels(snapshot, engine.app()).await?;

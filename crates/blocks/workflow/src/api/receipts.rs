@@ -3,11 +3,7 @@
 //! A key is claimed and answered in the main store, and a crash between the two leaves the outcome unknown there. So the commit of the
 //! start leaves a receipt in the partition of its instance, where a repeated request finds it.
 
-use crate::{
-    partitions::Partition,
-    tables::RECEIPTS,
-    workflows::Workflows,
-};
+use crate::{partitions::Partition, tables::RECEIPTS, workflows::Workflows};
 use bytes::Bytes;
 use outrigger_cipher::hex;
 use outrigger_kernel::BoxFuture;
@@ -91,7 +87,11 @@ impl Condition for KeyedStart {
                 return Ok(false);
             }
             let expires_at = Some(self.space.now().plus(self.lifetime));
-            tx.write(Write::Put { key: self.key.clone(), value: self.id.encode_record(), expires_at });
+            tx.write(Write::Put {
+                key: self.key.clone(),
+                value: self.id.encode_record(),
+                expires_at,
+            });
             Ok(true)
         })
     }

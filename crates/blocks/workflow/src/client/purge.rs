@@ -176,7 +176,12 @@ struct EndedInstance {
 
 impl EndedInstance {
     fn of(keys: Keys, instance: &Instance) -> Self {
-        Self { keys, created_us: instance.created_us, adoption: Vec::new(), has_children: instance.has_children }
+        Self {
+            keys,
+            created_us: instance.created_us,
+            adoption: Vec::new(),
+            has_children: instance.has_children,
+        }
     }
 }
 
@@ -202,7 +207,8 @@ async fn remove(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowE
     for batch in instances.chunks(BATCH_SIZE) {
         let runs = hub.directory().split(batch, |instance| &instance.keys.record);
         // Only a parent has to wait for the commits before it.
-        for together in runs.chunk_by(|_, next| next.iter().all(|instance| !instance.has_children)) {
+        for together in runs.chunk_by(|_, next| next.iter().all(|instance| !instance.has_children))
+        {
             let commits = Vec::from_iter(together.iter().map(|run| remove_in_one_commit(hub, run)));
             removed += try_join_all(commits).await?.into_iter().sum::<u32>();
         }
@@ -210,7 +216,10 @@ async fn remove(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowE
     Ok(removed)
 }
 
-async fn remove_in_one_commit(hub: &Hub, instances: &[EndedInstance]) -> Result<u32, WorkflowError> {
+async fn remove_in_one_commit(
+    hub: &Hub,
+    instances: &[EndedInstance],
+) -> Result<u32, WorkflowError> {
     let body = |tx: Tx| async move {
         let mut count = 0;
         for instance in instances {

@@ -1,6 +1,9 @@
 //! Finds workflow instances that are stuck, and diagnoses why.
 
-use super::{survey::Survey, waits::{Awaited, Wait}};
+use super::{
+    survey::Survey,
+    waits::{Awaited, Wait},
+};
 use crate::{
     error::WorkflowError,
     findings::Findings,

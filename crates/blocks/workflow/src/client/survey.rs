@@ -59,7 +59,10 @@ impl Survey {
     /// All slots of `engine`.
     pub(crate) async fn slots(&self, engine: &EngineName) -> Result<Vec<SlotSet>, StoreFault> {
         let has_stores = self.directory.has_map(engine.app()).await?;
-        Ok((0..SLOTS).map(SlotSet::One).chain(has_stores.then_some(SlotSet::OfPartitions)).collect())
+        Ok((0..SLOTS)
+            .map(SlotSet::One)
+            .chain(has_stores.then_some(SlotSet::OfPartitions))
+            .collect())
     }
 
     /// Up to `max` instances that are marked.
@@ -102,9 +105,11 @@ impl Survey {
         let mut found = self.timers_in(all, max).await?;
         if !found.is_complete {
             // Timers are ordered by time only within a slot, so among many the earliest take a scan for each.
-            let readable = self.directory.readable_slots(engine.app(), &self.skipped);
+            let readable = self.skipped.readable_slots(&self.directory, engine.app());
             let share = max.div_ceil(readable.len().max(1));
-            let scans = Vec::from_iter(readable.into_iter().map(|slot| self.timers_in(of_slot(slot), share)));
+            let scans = Vec::from_iter(
+                readable.into_iter().map(|slot| self.timers_in(of_slot(slot), share)),
+            );
             let parts = try_join_all(scans).await?;
             found.is_complete = parts.iter().all(|part| part.is_complete);
             found.items = parts.into_iter().flat_map(|part| part.items).collect();
@@ -114,7 +119,11 @@ impl Survey {
         Ok(found)
     }
 
-    async fn timers_in(&self, range: KeyRange, max: usize) -> Result<Findings<Vec<InstanceTimer>>, StoreFault> {
+    async fn timers_in(
+        &self,
+        range: KeyRange,
+        max: usize,
+    ) -> Result<Findings<Vec<InstanceTimer>>, StoreFault> {
         let mut scan = Scan::new(&*self.snapshot, &TIMERS, range).limit(limit(max));
         let mut items = Vec::new();
         for row in scan.rows().await? {

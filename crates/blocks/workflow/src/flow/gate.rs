@@ -91,8 +91,18 @@ pub(crate) struct Gates {
 }
 
 impl Gates {
-    pub(crate) fn new(space: &Space, directory: &Arc<Directory>, engine: &EngineName, flows: &Arc<Flows>) -> Self {
-        Self { space: space.clone(), directory: Arc::clone(directory), engine: engine.clone(), flows: Arc::clone(flows) }
+    pub(crate) fn new(
+        space: &Space,
+        directory: &Arc<Directory>,
+        engine: &EngineName,
+        flows: &Arc<Flows>,
+    ) -> Self {
+        Self {
+            space: space.clone(),
+            directory: Arc::clone(directory),
+            engine: engine.clone(),
+            flows: Arc::clone(flows),
+        }
     }
 
     pub(super) fn world(&self) -> &Arc<dyn World> {

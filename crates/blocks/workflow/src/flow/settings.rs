@@ -160,6 +160,7 @@ pub(crate) async fn has_stored_limits(
     engine: &EngineName,
 ) -> Result<bool, StoreFault> {
     let rows = Scan::new(snapshot, &SETTINGS, SETTINGS.range(&(engine.clone(),))).rows().await?;
-    let mut flows = rows.iter().filter_map(|row| serde_json::from_str::<Flow>(&row.value.json).ok());
+    let mut flows =
+        rows.iter().filter_map(|row| serde_json::from_str::<Flow>(&row.value.json).ok());
     Ok(flows.any(|flow| flow.concurrency.is_some() || flow.rate.is_some()))
 }

@@ -298,7 +298,7 @@ impl Hub {
 
     /// What the instance shares with the others of its store.
     pub(crate) fn share_of(&self, instance: &str) -> Arc<Share> {
-        self.shares.of(self.directory().store_of(&self.engine, instance))
+        self.shares.of(self.directory().store_number(&self.engine, instance))
     }
 
     /// Waits until few enough instances are being woken. The result is held while `instance` is.

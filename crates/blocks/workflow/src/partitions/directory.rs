@@ -140,16 +140,9 @@ impl Directory {
     }
 
     /// The number of the store that is known to have an instance.
-    pub(crate) fn store_of(&self, engine: &EngineName, instance: &str) -> u32 {
+    pub(crate) fn store_number(&self, engine: &EngineName, instance: &str) -> u32 {
         let Some(map) = self.map_of(engine.app()) else { return MAIN };
         map.store_of(Partition::of_instance(engine, instance).number)
-    }
-
-    /// The slots of the partitions of `app` that have left the main store, apart from those in the `skipped` stores.
-    pub(crate) fn readable_slots(&self, app: &StorageName, skipped: &Skipped) -> Vec<u32> {
-        let Some(map) = self.map_of(app) else { return Vec::new() };
-        let readable = map.stores.iter().filter(|store| !skipped.has(app, &store.name));
-        readable.flat_map(|store| map.partitions_in(store.number)).map(slot_of_partition).collect()
     }
 
     /// The slot of an instance, if it is known to have left the main store.

@@ -50,9 +50,9 @@ pub(crate) use layout::{Partition, slot_of_partition};
 pub(crate) use map::PARTITIONS;
 pub(crate) use relay::waiting_parcels;
 pub(crate) use snapshot::Skipped;
+pub(crate) use split::Conditional;
 pub use tables::STORE_HOLDERS;
-pub(crate) use split::{Conditional, Unchanged};
-pub(crate) use tables::{OWNERS, Owner};
+pub(crate) use tables::{OWNERS, Owner, Unchanged};
 
 use futures_util::future::join_all;
 use outrigger_kernel::StorageName;

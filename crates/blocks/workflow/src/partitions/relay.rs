@@ -14,7 +14,8 @@ use crate::{tables::Keys, transaction::transact};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
-    Direction, KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Tx, Write, accepted::continuing,
+    Direction, KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Tx, Write,
+    accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, planted::Bug, until_done};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -84,7 +85,10 @@ async fn destinations(
 }
 
 /// How many parcels wait for the relays of `app`. It counts only the first.
-pub(crate) async fn waiting_parcels(snapshot: &dyn Snapshot, app: &StorageName) -> Result<u64, StoreFault> {
+pub(crate) async fn waiting_parcels(
+    snapshot: &dyn Snapshot,
+    app: &StorageName,
+) -> Result<u64, StoreFault> {
     let mut count = 0;
     for range in [OUTBOX.range(&(app.clone(),)), OUTBOX.range(&(app.clone(), PARTITIONS))] {
         count += snapshot.scan(&range, BATCH.rows, Direction::Forward).await?.entries.len() as u64;
@@ -172,7 +176,10 @@ impl Directory {
     }
 
     /// The same for what all partitions of `app` have sent to the main store.
-    pub(crate) async fn flush_to_main(self: &Arc<Self>, app: &StorageName) -> Result<(), StoreFault> {
+    pub(crate) async fn flush_to_main(
+        self: &Arc<Self>,
+        app: &StorageName,
+    ) -> Result<(), StoreFault> {
         for number in 0..PARTITIONS {
             self.flush_between(Some(&Partition::new(app, number)), None).await?;
         }

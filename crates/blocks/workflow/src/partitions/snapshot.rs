@@ -2,7 +2,7 @@
 
 use super::{
     directory::{Directory, Maps},
-    layout::{Partition, Scope, is_partitioned, partition_of, scope_of},
+    layout::{Partition, Scope, is_partitioned, partition_of, scope_of, slot_of_partition},
     map::{MAIN, Map, PARTITIONS},
     stored_form::{StoredForm, tagged, with_stored_stamps, with_viewed_stamp},
     tables::GUARDS,
@@ -43,8 +43,15 @@ impl Skipped {
         self.0.lock().is_empty()
     }
 
-    pub(super) fn has(&self, app: &StorageName, name: &str) -> bool {
-        self.0.lock().contains_key(&(app.clone(), name.to_owned()))
+    /// The slots of the partitions of `app` that are in its other stores.
+    pub(crate) fn readable_slots(&self, directory: &Directory, app: &StorageName) -> Vec<u32> {
+        let Some(map) = directory.map_of(app) else { return Vec::new() };
+        let skipped = self.0.lock();
+        let readable = map
+            .stores
+            .iter()
+            .filter(|store| !skipped.contains_key(&(app.clone(), store.name.clone())));
+        readable.flat_map(|store| map.partitions_in(store.number)).map(slot_of_partition).collect()
     }
 }
 

@@ -5,10 +5,10 @@ use super::{
     commit::append,
     directory::Directory,
     layout::{Partition, partition_of},
-    tables::{OUTBOX, Parcel, StoredRange, StoredWrite},
+    tables::{OUTBOX, Parcel, StoredWrite, Unchanged},
 };
 use bytes::Bytes;
-use outrigger_keyspace::{Direction, KeyRange, ReadError, Tx, Write};
+use outrigger_keyspace::{Direction, ReadError, Tx, Write};
 
 impl Directory {
     /// Cuts `items`, which have been read, into runs that one commit can read and write. Those of apps without a map stay together.
@@ -19,22 +19,7 @@ impl Directory {
     }
 }
 
-/// The condition that a row still has its revision, and that a range is still empty.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Unchanged {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(uint64, tag = "2")]
-    revision: u64,
-    #[prost(message, required, tag = "3")]
-    empty: StoredRange,
-}
-
 impl Unchanged {
-    pub(crate) fn new(key: Bytes, revision: u64, empty: KeyRange) -> Self {
-        Self { key, revision, empty: empty.into() }
-    }
-
     pub(crate) async fn holds(&self, tx: &Tx) -> Result<bool, ReadError> {
         let revision = tx.get_raw(&self.key).await?.map(|value| value.revision);
         let added = tx.scan(&self.empty.clone().into(), 1, Direction::Forward).await?;

@@ -13,7 +13,7 @@
 //! A source or destination is an app and the number of a partition. The number after the last stands for the main store, and comes
 //! with the app of the other end.
 
-use super::{map::Map, split::Unchanged};
+use super::map::Map;
 use crate::names::EngineName;
 use bytes::Bytes;
 use outrigger_kernel::{StorageName, Wall};
@@ -58,6 +58,23 @@ pub(super) struct Parcel {
     /// The writes that take their place if a condition fails.
     #[prost(message, repeated, tag = "3")]
     pub(super) otherwise: Vec<StoredWrite>,
+}
+
+/// The condition that a row still has its revision, and that a range is still empty.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Unchanged {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) key: Bytes,
+    #[prost(uint64, tag = "2")]
+    pub(super) revision: u64,
+    #[prost(message, required, tag = "3")]
+    pub(super) empty: StoredRange,
+}
+
+impl Unchanged {
+    pub(crate) fn new(key: Bytes, revision: u64, empty: KeyRange) -> Self {
+        Self { key, revision, empty: empty.into() }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -35,7 +35,8 @@ pub(super) async fn store(hub: &Hub, family: &[&Reopening]) -> Result<bool, Retr
     let (Conditional { conditions, writes }, remotes) = pack(hub, family).await?;
     if !remotes.is_empty() {
         for some in remotes.chunks(AT_ONCE) {
-            let exchanges = some.iter().map(|remote| exchange(hub, remote.parent, &remote.child.keys));
+            let exchanges =
+                some.iter().map(|remote| exchange(hub, remote.parent, &remote.child.keys));
             try_join_all(Vec::from_iter(exchanges)).await?;
         }
         let all = Vec::from_iter(family.iter().map(|member| member.condition.clone()));
@@ -136,11 +137,18 @@ async fn arrives(hub: &Hub, Remote { parent, child }: &Remote<'_>) -> Result<boo
 }
 
 /// Whether all `conditions` hold. They may be of any partitions.
-pub(super) async fn are_unchanged(hub: &Hub, conditions: &[Unchanged]) -> Result<bool, WorkflowError> {
+pub(super) async fn are_unchanged(
+    hub: &Hub,
+    conditions: &[Unchanged],
+) -> Result<bool, WorkflowError> {
     commit_if(hub, conditions, &[]).await
 }
 
-async fn commit_if(hub: &Hub, conditions: &[Unchanged], writes: &[Write]) -> Result<bool, WorkflowError> {
+async fn commit_if(
+    hub: &Hub,
+    conditions: &[Unchanged],
+    writes: &[Write],
+) -> Result<bool, WorkflowError> {
     let body = |tx: Tx| async move {
         let checks = Vec::from_iter(conditions.iter().map(|condition| condition.holds(&tx)));
         if try_join_all(checks).await?.contains(&false) {

@@ -42,7 +42,8 @@ impl Runner {
             self.start_input(),
             self.arrival(stored),
         );
-        if standing.stage() == Stage::Free && self.hub.directory().is_mapped(self.keys.engine.app()) {
+        if standing.stage() == Stage::Free && self.hub.directory().is_mapped(self.keys.engine.app())
+        {
             standing.set_stage(Stage::Ungrouped);
         }
         if stored.flow.as_deref() == Some(&standing) {

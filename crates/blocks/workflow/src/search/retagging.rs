@@ -192,7 +192,11 @@ impl Workflows {
         Ok(has_more)
     }
 
-    async fn store_tags(&self, options: &Options, runs: &[OutdatedRun]) -> Result<(), WorkflowError> {
+    async fn store_tags(
+        &self,
+        options: &Options,
+        runs: &[OutdatedRun],
+    ) -> Result<(), WorkflowError> {
         let body = |tx: Tx| async move {
             for OutdatedRun { keys, run, input } in runs {
                 let found = tx.get(&INSTANCES, &keys.pair()).await?.map(|(instance, _)| instance);

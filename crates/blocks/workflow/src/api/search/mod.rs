@@ -13,8 +13,8 @@ use super::{
     parameters::AppQuery,
 };
 use crate::{
-    client::Order, findings::Findings, index::Filter, partitions::Skipped, record::Instance, search::FailureGroup,
-    time::shown_time, workflows::Workflows,
+    client::Order, findings::Findings, index::Filter, partitions::Skipped, record::Instance,
+    search::FailureGroup, time::shown_time, workflows::Workflows,
 };
 use outrigger_server::{
     errors::{Fault, malformed},
@@ -81,7 +81,10 @@ async fn list(
 }
 
 /// The workflows of the app `app_id`, and the stores that a search among them leaves out.
-async fn searched(x: &Exchange<'_>, app_id: Option<&str>) -> Result<(Workflows, Arc<Skipped>), Fault> {
+async fn searched(
+    x: &Exchange<'_>,
+    app_id: Option<&str>,
+) -> Result<(Workflows, Arc<Skipped>), Fault> {
     let skipped = Arc::default();
     let workflows = find(x.host, app_id)?.skipping(&skipped).await;
     Ok((workflows.map_err(|failure| fault(&codes::WORKFLOW_GET, &failure.into()))?, skipped))

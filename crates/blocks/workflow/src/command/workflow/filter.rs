@@ -5,7 +5,11 @@ use crate::api::{
     messages::ListedWorkflow,
     search::{FilterQuery, Filtered, ListWorkflows, PageQuery},
 };
-use outrigger_command::{client::Client, failure::{Exit, Failure}, output};
+use outrigger_command::{
+    client::Client,
+    failure::{Exit, Failure},
+    output,
+};
 use outrigger_server::http::Operation;
 
 // The flags of a filter. A doc comment here would replace the help of the commands that flatten it.
@@ -125,7 +129,13 @@ enum Position {
 
 impl Pages {
     pub(super) fn new(search: &Search, order: &'static str) -> Result<Self, Failure> {
-        Ok(Self { conditions: search.conditions()?, order, position: Position::Start, accepts_gaps: false, warnings: Vec::new() })
+        Ok(Self {
+            conditions: search.conditions()?,
+            order,
+            position: Position::Start,
+            accepts_gaps: false,
+            warnings: Vec::new(),
+        })
     }
 
     /// For pages that are only shown: a store that is down is then a warning, and no failure.
@@ -159,9 +169,12 @@ impl Pages {
         let mut page = ListWorkflows::call(client, []).query(&query).send("workflows").await?;
         if !self.accepts_gaps && !page.unavailable_stores.is_empty() {
             let stores = page.unavailable_stores.join(", ");
-            let failure = Failure::new("OUTR-0036", Exit::Unavailable, "not all instances can be listed");
+            let failure =
+                Failure::new("OUTR-0021", Exit::Unavailable, "not all instances can be listed");
             let failure = failure.why(format!("these workflow stores cannot be read: {stores}"));
-            return Err(failure.help("try again when `outrigger workflow stores` shows that they respond"));
+            return Err(
+                failure.help("try again when `outrigger workflow stores` shows that they respond")
+            );
         }
 
         page.warnings.retain(|warning| !self.warnings.contains(warning));
