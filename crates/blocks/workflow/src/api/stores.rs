@@ -224,7 +224,8 @@ async fn check_first_store(workflows: &Workflows) -> Result<(), Fault> {
             "a runtime older than 0.5 uses the main store, and would go on looking for instances there",
         ));
     }
-    Ok(())
+    let obstacles = workflows.obstacles_to_stores().await.map_err(store_fault)?;
+    if obstacles.is_empty() { Ok(()) } else { Err(refusal(obstacles.join("; "))) }
 }
 
 async fn drain(
