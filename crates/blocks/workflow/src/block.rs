@@ -175,8 +175,9 @@ impl Diagnostics for WorkflowBlock {
     fn gauges<'a>(&self, host: &'a Arc<Host>, apps: &'a Apps) -> FromStore<'a, Sample> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(Vec::new()) };
-            let mut samples = api::store_problems::gauges(workflows, apps).await?;
-            samples.extend(api::problems::gauges(workflows, apps, running_apps(host)).await?);
+            let running = running_apps(host);
+            let mut samples = api::store_problems::gauges(workflows, apps, &running).await?;
+            samples.extend(api::problems::gauges(workflows, apps, running).await?);
             Ok(samples)
         })
     }
@@ -186,11 +187,18 @@ impl Scaling for WorkflowBlock {
     fn backlog<'a>(&self, host: &'a Arc<Host>, app: &'a str) -> FromStore<'a, (&'static str, u64)> {
         Box::pin(async move {
             let Some(workflows) = Workflows::of(host) else { return Ok(vec![("workflows", 0)]) };
+            let app = StorageName::from_text(app);
+            // Only the app's own runtimes hold its stores. Without one, no work could arrive there, and none would be seen.
+            let has_stores = workflows.hub().directory().has_map(&app).await?;
+            if has_stores && !running_apps(host).contains(app.as_str()) {
+                return Ok(vec![("workflows", 1)]);
+            }
+
             let mut count = 0;
-            for name in workflows.engine_names(&StorageName::from_text(app)) {
+            for name in workflows.engine_names(&app) {
                 count += api::problems::backlog(workflows, &name).await?;
             }
-            Ok(vec![("workflows", count)])
+            Ok(vec![("workflows", count.max(u64::from(has_stores)))])
         })
     }
 }

@@ -86,9 +86,17 @@ pub(crate) async fn problems(
     Ok(problems)
 }
 
-pub(crate) async fn gauges(workflows: &Workflows, apps: &Apps) -> Result<Vec<Sample>, StoreFault> {
+/// Only for the apps in `running`, since nothing is known about the stores of the others.
+pub(crate) async fn gauges(
+    workflows: &Workflows,
+    apps: &Apps,
+    running: &BTreeSet<String>,
+) -> Result<Vec<Sample>, StoreFault> {
     let mut samples = Vec::new();
     for (app, status) in statuses(workflows, apps).await? {
+        if !running.contains(app.as_str()) {
+            continue;
+        }
         samples.push(Sample {
             gauge: &TO_MOVE,
             labels: vec![app.to_string()],
