@@ -57,3 +57,4 @@ mod state_stacks;
 mod subscriber_wait;
 mod triggers;
 mod two_phase;
+mod workflow_stores;
