@@ -18,8 +18,13 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "At this rate the disk of {{ $labels.instance }} is full within four hours"}
       # The gauges of an app move to another process when it restarts. The ranges bridge that gap.
+      - alert: OutriggerWorkflowStoreDown
+        expr: max by (app_id, store) (max_over_time(outrigger_workflow_store_up[2m])) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "The workflow store {{ $labels.store }} of {{ $labels.app_id }} is down; run outrigger doctor"}
       - alert: OutriggerProblem
-        expr: max by (app_id, kind) (max_over_time(outrigger_problems{severity="error", kind!~"slo-alert|store-.*"}[2m])) > 0
+        expr: max by (app_id, kind) (max_over_time(outrigger_problems{severity="error", kind!~"slo-alert|store-.*|workflow-store-down"}[2m])) > 0
         for: 7m
         labels: {severity: ticket}
         annotations: {summary: "{{ or $labels.app_id `The system` }} has a problem of the kind {{ $labels.kind }}; run outrigger doctor"}

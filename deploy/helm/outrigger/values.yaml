@@ -105,6 +105,9 @@ gateway:
 #     # In place of replicas, with KEDA installed: one instance for so many waiting events, workflows and jobs.
 #     autoscale: {min: 0, max: 10, backlog: 100}
 #     env: []
+#     # For the envRef of components, such as the address of a store of its workflows.
+#     sidecarEnv:
+#       - {name: WORKFLOW_STORE_A, valueFrom: {secretKeyRef: {name: workflow-stores, key: a}}}
 #     resources: {}
 #     sidecarResources: {requests: {cpu: 50m, memory: 64Mi}}
 apps: {}

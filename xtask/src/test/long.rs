@@ -179,6 +179,7 @@ fn alert_rules() -> Result<Tally> {
         "tests/prometheus/burn.json",
         "tests/prometheus/restart.yaml",
         "tests/prometheus/backups.yaml",
+        "tests/prometheus/workflow_stores.yaml",
     ])?;
     Ok(Tally::of_passed())
 }

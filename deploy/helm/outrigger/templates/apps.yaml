@@ -75,6 +75,9 @@ spec:
             - {name: OUTRIGGER_DATA_DIR, value: /tmp/outrigger}
             # Kubernetes sets it to a URL in a namespace that has a Service named `app`.
             - {name: APP_PORT, value: ""}
+            {{- range $app.sidecarEnv }}
+            - {{ toJson . }}
+            {{- end }}
           ports:
             - {name: dapr-health, containerPort: 3501}
             - {name: dapr-metrics, containerPort: 9090}
