@@ -227,8 +227,8 @@ mod tests {
         let (_, placement) = watch::channel(Placement::default());
         let range = OwnRange { sole_namespace: Some("live".to_owned()), placement };
         let tunnels = PeerTunnels::new(routes, range, CancellationToken::new(), world);
-        let protocols: Protocols =
-            Arc::new(|_| Some(Box::new(|_| Box::pin(async {}) as _) as Upgrade));
+        let upgrade = || -> Upgrade { Box::new(|_| Box::pin(async {})) };
+        let protocols: Protocols = Arc::new(move |_| Some(upgrade()));
         let handler = tunnels.handler(protocols);
 
         let status = |process: &str, protocol: &str, namespace: &str| {
