@@ -6,7 +6,7 @@ import { here, useRole } from "../../place";
 import { count } from "../../words";
 import { BulkActions } from "./bulk";
 import type { Filter } from "./filter";
-import { errorText, hasEnded, InstanceLink, Status } from "./status";
+import { errorText, hasEnded, InstanceLink, Status, Warnings } from "./status";
 
 type Group = WorkflowFailures["groups"][number];
 
@@ -41,9 +41,12 @@ export function Failures({ app, filter }: { app: string; filter: Filter }) {
   return (
     <Card title={`Failures of ${app}, by cause`}>
       <Loaded from={failures}>
-        {({ groups, all }) => (
+        {({ groups, all, warnings }) => (
           <>
-            {!all && <Notice tone="warn">There are too many failures to count them all. Narrow the search.</Notice>}
+            <Warnings of={failures.data} />
+            {!all && !warnings?.length && (
+              <Notice tone="warn">There are too many failures to count them all. Narrow the search.</Notice>
+            )}
             <Table
               rows={groups}
               id={(it) => it.cause}

@@ -8,7 +8,7 @@ import { useRole } from "../../place";
 import { appOption, command, count, counted, duration } from "../../words";
 import { BulkActions } from "./bulk";
 import type { Filter } from "./filter";
-import { errorText, hasEnded, InstanceLink, Status, Tags } from "./status";
+import { errorText, hasEnded, InstanceLink, Status, Tags, Warnings } from "./status";
 
 type Row = WorkflowPage["workflows"][number];
 
@@ -116,6 +116,7 @@ export function Instances({ app, filter, after }: { app: string; filter: Filter;
           )}
         </div>
       )}
+      <Warnings of={list.data} />
       <Loaded from={list}>
         {() => (
           <Table

@@ -1,7 +1,7 @@
 // An instance of a workflow as the API describes it, and the pieces that show its state, error and tags.
 import { type Query, route } from "../../api";
 import type { WorkflowFailure } from "../../messages";
-import { Badge, type Tone } from "../../parts";
+import { Badge, Notice, type Tone } from "../../parts";
 import { link } from "../../place";
 
 export type Wait = { kind: string; name?: string; attempt?: number; state?: string; until?: string };
@@ -68,3 +68,16 @@ export const Tags = ({ app, tags }: { app: string; tags?: Record<string, string>
     })}
   </div>
 );
+
+/** Why a search may have missed instances, such as a store that is down. */
+export function Warnings({ of }: { of?: { warnings?: string[] } }) {
+  return (
+    <>
+      {of?.warnings?.map((it) => (
+        <Notice key={it} tone="warn">
+          Warning: {it}.
+        </Notice>
+      ))}
+    </>
+  );
+}
