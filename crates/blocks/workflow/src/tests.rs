@@ -3,6 +3,7 @@
 //! A crash is simulated by an engine that stops responding at some commit; only committed data survives.
 
 mod access;
+mod across_stores;
 mod activities;
 mod archive;
 mod batches;

@@ -25,15 +25,15 @@ use std::{sync::Arc, time::Duration};
 
 const AFTER: Duration = Duration::from_mins(1);
 /// In seconds: long enough for an instance to become due, and for a pass to find it.
-const ARCHIVED_WITHIN: u64 = 90;
+pub(super) const ARCHIVED_WITHIN: u64 = 90;
 
-type Bucket = Arc<dyn ObjectStore>;
+pub(super) type Bucket = Arc<dyn ObjectStore>;
 
-fn bucket() -> Bucket {
+pub(super) fn bucket() -> Bucket {
     Arc::new(InMemory::new())
 }
 
-fn with_archive(objects: &Bucket, storage: Storage) -> Storage {
+pub(super) fn with_archive(objects: &Bucket, storage: Storage) -> Storage {
     let objects = Arc::clone(objects);
     let archive = Archive { objects, location: "memory".to_owned(), after: Some(AFTER) };
     Storage { archive: Some(archive), ..storage }
@@ -44,7 +44,7 @@ fn archiving(objects: &Bucket) -> Storage {
 }
 
 /// The number of histories in `bucket`. None may show the planted text.
-async fn histories(bucket: &Bucket) -> usize {
+pub(super) async fn histories(bucket: &Bucket) -> usize {
     let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
     for object in &objects {
         assert!(!has_secret(&bucket.get(&object.location).await.unwrap().bytes().await.unwrap()));

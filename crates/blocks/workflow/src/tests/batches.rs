@@ -32,7 +32,7 @@ use std::{
 const MANY: u64 = 130;
 
 /// Starts the instances `NAME-0`, `NAME-1` and so on of the workflow `name`.
-async fn start_many(workflows: &Workflows, name: &str, count: u64) -> Vec<String> {
+pub(super) async fn start_many(workflows: &Workflows, name: &str, count: u64) -> Vec<String> {
     let mut ids = Vec::new();
     for number in 0..count {
         ids.push(workflows.start(start(&format!("{name}-{number}"), name, "1")).await.unwrap());
@@ -40,7 +40,7 @@ async fn start_many(workflows: &Workflows, name: &str, count: u64) -> Vec<String
     ids
 }
 
-fn named(workflows: &Workflows, verb: Verb, name: &str) -> Plan {
+pub(super) fn named(workflows: &Workflows, verb: Verb, name: &str) -> Plan {
     Plan { filter: serde_json::json!({ "name": name }).to_string(), ..workflows.new_plan(verb) }
 }
 
@@ -48,17 +48,17 @@ fn listed(workflows: &Workflows, verb: Verb, ids: &[&str]) -> Plan {
     Plan { ids: ids.iter().map(ToString::to_string).collect(), ..workflows.new_plan(verb) }
 }
 
-fn raising(workflows: &Workflows, name: &str) -> Plan {
+pub(super) fn raising(workflows: &Workflows, name: &str) -> Plan {
     Plan { event: "go".into(), data: Some("7".into()), ..named(workflows, Verb::Raise, name) }
 }
 
-async fn begin(workflows: &Workflows, plan: Plan) -> Result<String, BatchError> {
+pub(super) async fn begin(workflows: &Workflows, plan: Plan) -> Result<String, BatchError> {
     let id = workflows.new_batch_id();
     let new = NewBatch { id: id.clone(), plan, selection: "name=Lovelace".into() };
     workflows.start_batch(new, None).await.map(|()| id)
 }
 
-async fn ended(workflows: &Workflows, id: &str) -> Progress {
+pub(super) async fn ended(workflows: &Workflows, id: &str) -> Progress {
     for _ in 0..6_000 {
         let progress = workflows.read_batch(id).await.unwrap();
         if progress.has_ended() {
@@ -70,7 +70,7 @@ async fn ended(workflows: &Workflows, id: &str) -> Progress {
 }
 
 /// Runs a batch to its end. Returns its numbers of done, skipped and failed instances.
-async fn run(workflows: &Workflows, plan: Plan) -> [u64; 3] {
+pub(super) async fn run(workflows: &Workflows, plan: Plan) -> [u64; 3] {
     let progress = ended(workflows, &begin(workflows, plan).await.unwrap()).await;
     assert_eq!(progress.state(), State::Completed);
     [progress.done, progress.skipped, progress.failed]

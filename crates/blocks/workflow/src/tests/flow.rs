@@ -22,11 +22,12 @@ use outrigger_server::{
 };
 use std::{path::Path, sync::atomic::Ordering, time::Duration};
 
-const BY_TENANT: &str = "{key: '${input.tenant}', priority: '${input.rank}'}";
-const ONE_AT_A_TIME: &str = "{key: '${input.tenant}', priority: '${input.rank}', concurrency: 1}";
+pub(super) const BY_TENANT: &str = "{key: '${input.tenant}', priority: '${input.rank}'}";
+pub(super) const ONE_AT_A_TIME: &str =
+    "{key: '${input.tenant}', priority: '${input.rank}', concurrency: 1}";
 
 /// Gives each of these workflows a document with this `flow`.
-fn configure(workflows: &Workflows, flows: &[(&str, &str)]) {
+pub(super) fn configure(workflows: &Workflows, flows: &[(&str, &str)]) {
     let options = flows.iter().map(|(name, flow)| {
         let text = format!(
             "apiVersion: outrigger.dev/v1\nkind: Workflow\nmetadata: {{name: {name}}}\nspec: {{flow: {flow}}}"
@@ -47,7 +48,7 @@ fn process(setup: &Setup, flows: &[(&str, &str)]) -> Workflows {
 }
 
 /// A start whose tenant is the first letter of its id.
-fn of_tenant(id: &str, name: &str) -> Start {
+pub(super) fn of_tenant(id: &str, name: &str) -> Start {
     start(id, name, &format!(r#"{{"tenant": "{}"}}"#, &id[..1]))
 }
 
