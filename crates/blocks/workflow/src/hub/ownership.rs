@@ -36,8 +36,6 @@ pub(crate) struct Ownership {
     pub(super) locks: Locks,
     /// The group of all processes with workers, which shares out the slots of the main store.
     pub(crate) slots: Slots,
-    /// The group that shares out the partitions, once the app has several stores.
-    pub(crate) partitions: Slots,
     directory: Arc<Directory>,
     pub(crate) lease: Duration,
     /// The session under which this process claims activities.
@@ -67,7 +65,6 @@ impl Ownership {
             engine: engine.clone(),
             world: Arc::clone(space.world()),
             slots: Slots::new(space, STORE, engine, SLOTS).with_lease(lease),
-            partitions: Slots::new(space, PARTITIONS_STORE, engine, PARTITIONS).with_lease(lease),
             directory: Arc::clone(directory),
             locks: Locks::new(space.clone(), STORE),
             lease,
@@ -87,6 +84,12 @@ impl Ownership {
     /// The name of this process in the group.
     pub(crate) fn member(&self) -> &str {
         self.slots.member()
+    }
+
+    /// The group that shares out the partitions, once the app has several stores.
+    pub(crate) fn partitions(&self) -> Slots {
+        let group = Slots::new(self.directory.main(), PARTITIONS_STORE, &self.engine, PARTITIONS);
+        group.with_member(self.member()).with_lease(self.lease)
     }
 
     pub(crate) fn is_member(&self) -> bool {

@@ -143,7 +143,7 @@ async fn take_part(hub: &Arc<Hub>) {
 
 /// Owns slots until this process has no workers or drains, unless another version of the app is to have them.
 async fn own_slots(hub: &Arc<Hub>) {
-    let Ownership { slots, partitions, draining, is_assigned, .. } = &hub.ownership;
+    let Ownership { slots, draining, is_assigned, .. } = &hub.ownership;
     let unable = || draining.run_until_cancelled(until_unable(hub));
     while hub.takes_offers() {
         // Instances would not replay on the old version once the new one has run them.
@@ -168,6 +168,7 @@ async fn own_slots(hub: &Arc<Hub>) {
         let owning_partitions = async {
             let mapped = hub.directory().until_mapped(hub.engine.app());
             if stopped.run_until_cancelled(mapped).await.is_some() {
+                let partitions = hub.ownership.partitions();
                 partitions
                     .run(stopped.cancelled(), |slot| own_partition(Arc::clone(hub), slot))
                     .await;
