@@ -34,6 +34,7 @@ mod report;
 mod saga_app;
 mod servers;
 mod store;
+mod stores_app;
 mod swarm;
 mod topics;
 mod wire;
@@ -48,7 +49,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Measure = fn() -> Result<Vec<Figure>>;
 
-const MEASURES: [(&str, Measure); 60] = [
+const MEASURES: [(&str, Measure); 63] = [
     ("size", measure::size::run),
     ("start", measure::start::run),
     ("namespaces", measure::namespaces::run),
@@ -101,6 +102,9 @@ const MEASURES: [(&str, Measure); 60] = [
     ("workflows", measure::workflows::run),
     ("functions", measure::functions::run),
     ("instances", measure::instances::run),
+    ("workflow-stores", measure::workflow_stores::capped),
+    ("workflow-store-down", measure::workflow_stores::one_down),
+    ("workflow-store-cost", measure::workflow_stores::cost),
     ("search", measure::search::run),
     ("repair", measure::repair::run),
     ("backlog", measure::backlog::run),

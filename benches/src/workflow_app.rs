@@ -20,6 +20,21 @@ use std::{
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
+/// A workflow with an input, and the output that it must have.
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
+    name: &'static str,
+    input: u64,
+    output: u64,
+}
+
+/// Three activities, one after the other.
+pub(crate) const STEPS: Kind = Kind { name: "steps", input: 1, output: 4 };
+/// Three children at once, which do nothing.
+pub(crate) const CHILDREN: Kind = Kind { name: "parent", input: 3, output: 3 };
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
 pub(crate) struct WorkflowApp {
     pub(crate) runtime: Runtime,
     pub(crate) server: Server,
@@ -35,10 +50,14 @@ impl WorkflowApp {
     }
 
     pub(crate) fn start_from(binary: &Path) -> Result<Self> {
+        Self::start_in(Folder::new()?, binary, &[])
+    }
+
+    pub(crate) fn start_in(home: Folder, binary: &Path, flags: &[&str]) -> Result<Self> {
         let runtime = runtime()?;
-        let home = Folder::new()?;
         let grpc = port()?;
-        let (server, _) = outrigger_on(grpc, binary, home.path(), &["--app-id", "flows"])?;
+        let flags = [&["--app-id", "flows"], flags].concat();
+        let (server, _) = outrigger_on(grpc, binary, home.path(), &flags)?;
         let address = format!("http://127.0.0.1:{grpc}");
         let lateness = connect_worker(&runtime, &address);
         let channel = runtime.block_on(Channel::from_shared(address)?.connect())?;
@@ -55,13 +74,19 @@ impl WorkflowApp {
 
     /// Runs workflows of three activities in a closed loop.
     pub(crate) fn load(&self, at_once: usize, time: Duration) -> Result<Sample> {
+        self.load_of(STEPS, at_once, time)
+    }
+
+    /// Runs workflows of one kind in a closed loop.
+    pub(crate) fn load_of(&self, kind: Kind, at_once: usize, time: Duration) -> Result<Sample> {
         let begun = Instant::now();
         let client = async |_| {
             let mut client = self.client();
             let mut took = Vec::new();
             let running = async move {
                 while begun.elapsed() < time {
-                    took.push(nanoseconds(complete(&mut client, "steps", 1, 4).await?));
+                    let one = complete(&mut client, kind.name, kind.input, kind.output).await?;
+                    took.push(nanoseconds(one));
                 }
                 anyhow::Ok(took)
             };
@@ -79,6 +104,7 @@ pub(crate) fn connect_worker(runtime: &Runtime, address: &str) -> Receiver<i64> 
     let registry = worker.registry_mut();
     registry.add_named_orchestrator("steps", steps);
     registry.add_named_orchestrator("parent", parent);
+    registry.add_named_orchestrator("waiting", waiting);
     registry.add_named_orchestrator("empty", |_| async { Ok(None) });
     registry.add_named_orchestrator("timers", move |context| timers(context, fired.clone()));
     registry.add_named_activity("add", |_, input| async move {
@@ -119,6 +145,13 @@ async fn steps(context: OrchestrationContext) -> OrchestratorResult {
         value = number(context.call_activity("add", value).await?)?;
     }
     Ok(Some(value.to_string()))
+}
+
+/// Runs the three activities, and then stays open.
+async fn waiting(context: OrchestrationContext) -> OrchestratorResult {
+    steps(context.clone()).await?;
+    context.create_timer(DAY).await?;
+    Ok(None)
 }
 
 async fn parent(context: OrchestrationContext) -> OrchestratorResult {

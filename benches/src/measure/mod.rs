@@ -52,5 +52,6 @@ pub(crate) mod testkit;
 pub(crate) mod topic_limits;
 pub(crate) mod watchdog;
 mod workflow_peers;
+pub(crate) mod workflow_stores;
 pub(crate) mod workflows;
 pub(crate) mod writes;

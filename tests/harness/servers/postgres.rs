@@ -26,6 +26,8 @@ pub struct Postgres {
     /// Where it listens, on 127.0.0.1.
     pub port: u16,
     process: Option<Process>,
+    /// Whether a commit waits for the disk. Tests kill only processes, so they do without.
+    flushes: bool,
     folder: Folder,
 }
 
@@ -58,7 +60,19 @@ impl Postgres {
         make.args(["/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]);
         make.args(["-addext", "basicConstraints=critical,CA:FALSE"]);
         run(make.args(["-keyout", &key, "-out", &certificate]))?;
-        let mut server = Self { port: ports::free(), folder, process: None };
+        let mut server = Self { port: ports::free(), folder, process: None, flushes: false };
+        server.restart()?;
+        Ok(server)
+    }
+
+    /// A server whose commits wait for the disk, for benchmarks.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn flushing() -> Result<Self> {
+        let mut server = Self::start()?;
+        server.kill();
+        server.flushes = true;
         server.restart()?;
         Ok(server)
     }
@@ -74,7 +88,7 @@ impl Postgres {
         let from = format!("host=127.0.0.1 port={} user=postgres sslmode=disable", self.port);
         run(program("pg_basebackup", &["-d", &from, "-R", "-c", "fast", "--no-sync", "-D"])?
             .arg(&data))?;
-        let mut server = Self { port: ports::free(), folder, process: None };
+        let mut server = Self { port: ports::free(), folder, process: None, flushes: false };
         server.restart()?;
         Ok(server)
     }
@@ -119,7 +133,7 @@ impl Postgres {
             "-c",
             "unix_socket_directories=",
             "-c",
-            "fsync=off",
+            if self.flushes { "fsync=on" } else { "fsync=off" },
             "-c",
             "ssl=on",
             "-c",
