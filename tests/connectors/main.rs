@@ -57,4 +57,5 @@ mod state_stacks;
 mod subscriber_wait;
 mod triggers;
 mod two_phase;
+mod workflow_store_moves;
 mod workflow_stores;

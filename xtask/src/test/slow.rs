@@ -81,6 +81,9 @@ const SLOW_CONNECTORS: &[&str] = &[
     "rabbitmq::retries_outlast_the_consumer_timeout_and_keep_their_order_and_count",
     // `a_store_becomes_the_first_shard_and_is_split_pinned_and_removed`, and the simulation of shards.
     "sharded::two_postgres_shards_become_three_under_load_while_the_mover_is_killed",
+    // `workflow_stores`, and the simulation of workflow stores. The limit on a pause takes the release build.
+    "workflow_store_moves::moves_under_load_pause_briefly_and_repeat_nothing",
+    "workflow_store_moves::moves_under_load_outlast_kills_and_a_failover",
 ];
 
 const SLOW_END_TO_END: &[&str] = &[
