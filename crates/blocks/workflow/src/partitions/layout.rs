@@ -10,7 +10,7 @@ use super::{
 use crate::{
     names::EngineName,
     tables::{
-        BY_STATUS, BY_TIME, EARLIER_CHILDREN, FAILURES, HISTORY, INBOX, INSTANCES, MARKS, MEMOS,
+        BY_STATUS, BY_TIME, EARLIER_CHILDREN, FAILURES, HISTORY, INBOX, INSTANCES, Keys, MARKS, MEMOS,
         NOTED, NOTICES, OFFERS, RECEIPTS, SLOTS, STARTS, TERMS, TIMERS, UNAWAITED, WITHHELD,
     },
 };
@@ -111,6 +111,12 @@ impl Partition {
 /// The slot of a partition that has left the main store.
 pub(crate) fn slot_of_partition(number: u32) -> u32 {
     SLOTS + number
+}
+
+/// A key in the partition of an instance whose row is small and seldom changes.
+pub(crate) fn owner_key(keys: &Keys) -> Bytes {
+    let partition = Partition::of_instance(&keys.engine, &keys.instance);
+    OWNERS.key(&(keys.engine.clone(), slot_of_partition(partition.number)))
 }
 
 /// The instance of `engine` that has made the request with this [id](crate::tables::Caller::request_id).
@@ -327,7 +333,7 @@ mod tests {
     use super::*;
     use crate::{
         record::{Instance, PendingTimer},
-        tables::{Caller, Keys, Message, unawaited_mark},
+        tables::{Caller, Message, unawaited_mark},
     };
 
     #[test]

@@ -46,7 +46,7 @@ pub use change::{ChangeError, StoreState, StoresStatus, TransferStatus};
 pub(crate) use directory::Directory;
 pub use directory::StoreAccess;
 pub use guard::{WrongStore, added_stores, check_store, identifying_ranges, name_of_store};
-pub(crate) use layout::{Partition, slot_of_partition};
+pub(crate) use layout::{Partition, owner_key, slot_of_partition};
 pub(crate) use map::PARTITIONS;
 pub(crate) use relay::waiting_parcels;
 pub(crate) use snapshot::Skipped;

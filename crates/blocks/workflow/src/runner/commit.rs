@@ -11,6 +11,7 @@ use crate::{
     extension::REPEATED,
     hub::Signal,
     index::Indexed,
+    partitions::owner_key,
     record::Instance,
     tables::{Batch, INBOX, Keys, put},
     transaction::COMMIT_WITHIN,
@@ -155,6 +156,11 @@ impl Runner {
         }
 
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
+        // If the app has got its first map during the commit, these messages have become parcels, and no notice comes with them.
+        let partition = |instance| self.hub.directory().partition_of(&self.keys.engine, instance);
+        if woken.iter().any(|instance| partition(instance) != partition(&self.keys.instance)) {
+            self.wake_when_decided(woken.clone());
+        }
         self.dispatch(take(&mut commit.started), appended)?;
         Ok(true)
     }
@@ -254,7 +260,10 @@ impl Runner {
         let changed = || Err(TransactError::Refused(Failure::Changed));
         let revision =
             async |key| Ok::<_, TransactError<_>>(tx.get_raw(key).await?.map(|row| row.revision));
-        if !commit.is_blind && revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
+        if commit.is_blind {
+            // Writes for a partition that has not been read would arrive only after the runner has looked for them.
+            tx.get_raw(&owner_key(&self.keys)).await?;
+        } else if revision(&self.keys.record).await?.unwrap_or(0) != self.revision {
             return changed();
         }
 
