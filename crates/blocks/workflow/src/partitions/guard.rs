@@ -57,7 +57,8 @@ pub(super) async fn read(
 pub(super) fn verify(found: Option<Guard>, map: &Map, name: &str) -> Result<Guard, WrongStore> {
     match found {
         None => Err(WrongStore::Empty),
-        Some(guard) if guard.map.id != map.id => Err(WrongStore::Foreign),
+        // Of two requests that add the first store at once, the one that has lost may have left its undecided map there.
+        Some(guard) if guard.map.id != map.id && guard.map.version > 0 => Err(WrongStore::Foreign),
         Some(guard) if guard.name.is_empty() != name.is_empty() => Err(WrongStore::Foreign),
         Some(guard) if guard.name != name => Err(WrongStore::Swapped(guard.name)),
         Some(guard) => Ok(guard),
