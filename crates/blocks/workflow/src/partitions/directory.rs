@@ -91,7 +91,12 @@ impl Directory {
 
     /// Returns `false` if it has been set before.
     pub(crate) fn set_access(&self, access: Arc<dyn StoreAccess>) -> bool {
-        self.access.set(access).is_ok()
+        let is_first = self.access.set(access).is_ok();
+        if is_first {
+            // Earlier watches could not reach their stores.
+            self.maps.send_modify(|_| ());
+        }
+        is_first
     }
 
     /// The main store, as it is.

@@ -40,7 +40,7 @@ impl RoutedWatch {
     fn follow_range(&mut self) -> bool {
         let maps = Arc::clone(&self.maps.borrow_and_update());
         let places = places_of(&self.range, &maps);
-        if places == self.places {
+        if places == self.places && self.watches.len() == places.len() {
             return false;
         }
 
