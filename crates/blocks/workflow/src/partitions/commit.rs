@@ -7,7 +7,7 @@ use super::{
     map::{MAIN, Map},
     snapshot::{RoutedSnapshot, SEVERAL_STORES},
     stored_form::{StoredForm, tagged, untagged},
-    tables::{CHANGES, Changed, GUARDS, OUTBOX, Parcel},
+    tables::{CHANGES, Changed, GUARDS, OUTBOX, Parcel, StampedKey},
 };
 use bytes::Bytes;
 use outrigger_kernel::StorageName;
@@ -161,15 +161,17 @@ impl Routes {
 
         let mark = transaction.writes.pop_if(|last| last.start() == accepted::MARK);
         let mut logs = BTreeMap::<_, Changed>::new();
+        let mut stamp_index = 0;
         for (partition, mut write) in
             self.with_parcels(std::mem::take(&mut transaction.writes), store)
         {
             if let Some(partition) = partition {
                 form(partition).write(&mut write);
                 if let Some(transfer) = guards[&partition.app].transfer_of(partition.number) {
-                    log(logs.entry((partition.app.clone(), transfer.id)).or_default(), &write);
+                    log(logs.entry((partition.app.clone(), transfer.id)).or_default(), &write, stamp_index);
                 }
             }
+            stamp_index += u32::from(matches!(write, Write::PutStamped { .. }));
             transaction.writes.push(write);
         }
         let logs =
@@ -231,11 +233,13 @@ pub(super) fn append(prefix: Bytes, record: &impl Record) -> Write {
     }
 }
 
-/// Adds the keys of `write` to `changed`.
-fn log(changed: &mut Changed, write: &Write) {
+/// Adds the keys of `write` to `changed`. `index` is the number of stamped writes before it.
+fn log(changed: &mut Changed, write: &Write, index: u32) {
     match write {
         Write::DeleteRange { range } => changed.ranges.push(range.clone().into()),
-        Write::PutStamped { prefix, .. } => changed.prefixes.push(prefix.clone()),
+        Write::PutStamped { prefix, suffix, .. } => {
+            changed.stamped.push(StampedKey { prefix: prefix.clone(), index, suffix: suffix.clone() });
+        }
         write => changed.keys.push(write.start().clone()),
     }
 }

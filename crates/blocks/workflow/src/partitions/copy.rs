@@ -5,28 +5,27 @@
 
 use super::{
     guard,
-    layout::{Scope, partition_of, ranges_of, scope_of},
+    layout::{partition_of, ranges_of},
     map::{MAIN, Transfer},
     stored_form::with_own_slot,
     tables::{CHANGES, GUARDS, INTAKES, Intake},
 };
 use crate::transaction::transact;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Page, Snapshot, Space, StoreFault, TransactError, Tx, Value, Write,
 };
 use outrigger_work::{Limit, Scan};
 
-/// The most rows that one step copies from a range, and how many ranges it reads at once.
+/// How many rows of a range are read at once.
 const PAGE_ROWS: usize = 2_000;
-const RANGES_AT_ONCE: usize = 8;
-/// The most logged commits that one step takes.
+/// How many logged commits are taken at once.
 const CHANGES_MAX: Limit = Limit { rows: 256, bytes: 256 << 10 };
 /// How many logged keys are read at once.
 const KEYS_AT_ONCE: usize = 256;
-/// The size of the rows after which a step leaves the rest to the next.
+/// A step leaves the rest to the next when it has read so many rows, or copied so many bytes.
+const STEP_ROWS: usize = 8_000;
 const STEP_BYTES: usize = 8 << 20;
 
 /// What a step has found.
@@ -71,7 +70,7 @@ pub(super) async fn step(
             return Ok(Copied::Nothing);
         }
 
-        let mut step = Step { app, transfer, source: &*source, tx: &tx, intake, bytes: 0 };
+        let mut step = Step { app, transfer, source: &*source, tx: &tx, intake, rows: 0, bytes: 0 };
         let is_done = step.run().await.map_err(TransactError::Refused)?;
         let is_frozen = of_source.transfer.is_some_and(|transfer| transfer.is_frozen);
         tx.put(&INTAKES, key, &Intake { is_complete: is_done && is_frozen, ..step.intake }, None);
@@ -91,6 +90,8 @@ struct Step<'a> {
     /// The commit of the target.
     tx: &'a Tx,
     intake: Intake,
+    /// How many rows it has read.
+    rows: usize,
     /// The size of what it has copied.
     bytes: usize,
 }
@@ -99,79 +100,65 @@ impl Step<'_> {
     /// Returns whether nothing is left to copy.
     async fn run(&mut self) -> Result<bool, StoreFault> {
         let mut has_all_changes = false;
-        if self.intake.pending.is_empty() {
-            has_all_changes = self.take_changes().await?;
+        while self.rows < STEP_ROWS && self.bytes < STEP_BYTES {
+            if let Some(range) = self.intake.pending.pop() {
+                self.copy_page(range.into()).await?;
+            } else if !self.intake.changed_keys.is_empty() {
+                self.copy_changed_keys().await?;
+            } else if has_all_changes {
+                return Ok(true);
+            } else {
+                has_all_changes = self.take_changes().await?;
+            }
         }
-        self.copy_pending().await?;
-        Ok(has_all_changes && self.intake.pending.is_empty())
+        Ok(false)
     }
 
-    /// Copies the keys that commits have changed, and adds their ranges to the pending ones. Returns whether those were the last commits.
+    /// Copies the first rows of `range`. The rest stays pending.
+    async fn copy_page(&mut self, range: KeyRange) -> Result<(), StoreFault> {
+        let Page { entries, more } = self.source.scan(&range, PAGE_ROWS, Direction::Forward).await?;
+        if let Some(last) = entries.last()
+            && more
+        {
+            self.intake.pending.push(range.after(&last.key).into());
+        }
+        entries.into_iter().for_each(|entry| self.copy_row(entry.key, Some(entry.value)));
+        Ok(())
+    }
+
+    /// Deletes the ranges that the next commits have deleted, and notes their keys. Returns whether those were the last commits.
     async fn take_changes(&mut self) -> Result<bool, StoreFault> {
         let mut range = CHANGES.range(&(self.app.clone(), self.transfer.id));
         if !self.intake.last_change.is_empty() {
             range = range.after(&self.intake.last_change);
         }
+
         let mut scan = Scan::new(self.source, &CHANGES, range).limit(CHANGES_MAX);
-        let mut keys = Vec::new();
+        let keys = &mut self.intake.changed_keys;
         while let Some(row) = scan.next().await? {
+            self.rows += 1;
             self.intake.last_change = row.stored_key;
             keys.extend(row.value.keys);
-            // What was written there later is logged later, but its key may have been copied already.
+            keys.extend(row.value.stamped.iter().map(|key| key.at(row.key.2.revision)));
+            // This may delete a copy of a later write. That write is logged too, so its key is copied again afterwards.
             for range in row.value.ranges {
-                self.tx.write(Write::DeleteRange { range: range.clone().into() });
-                self.add_pending(range.into());
-            }
-            for prefix in row.value.prefixes {
-                let revision = row.key.2.revision.to_be_bytes();
-                self.add_pending(KeyRange::prefix([&prefix[..], &revision].concat()));
+                self.tx.write(Write::DeleteRange { range: range.into() });
             }
         }
-
         keys.sort();
         keys.dedup();
-        for keys in keys.chunks(KEYS_AT_ONCE) {
-            let values = self.source.get_many(keys).await?;
-            for (key, value) in keys.iter().zip(values) {
-                if value.is_some() && self.bytes >= STEP_BYTES {
-                    self.add_pending(KeyRange::new(key.clone(), KeyRange::all().after(key).start));
-                } else {
-                    self.copy_row(key.clone(), value);
-                }
-            }
-        }
         Ok(!scan.has_more())
     }
 
-    fn add_pending(&mut self, range: KeyRange) {
-        // The notices in the main store are left behind: the partition's first owner looks at all marks and timers anyway.
-        let is_left_behind = scope_of(&range, &|app| app == self.app) == Scope::Main;
-        let range = range.into();
-        if !is_left_behind && !self.intake.pending.contains(&range) {
-            self.intake.pending.push(range);
-        }
-    }
-
-    /// Copies pending ranges until a page of rows has been read.
-    async fn copy_pending(&mut self) -> Result<(), StoreFault> {
-        let mut rows = 0;
-        while !self.intake.pending.is_empty() && rows < PAGE_ROWS && self.bytes < STEP_BYTES {
-            let count = self.intake.pending.len().min(RANGES_AT_ONCE);
-            let ranges = Vec::from_iter(self.intake.pending.drain(..count).map(KeyRange::from));
-            let scans = Vec::from_iter(
-                ranges.iter().map(|range| self.source.scan(range, PAGE_ROWS, Direction::Forward)),
-            );
-            let pages = try_join_all(scans).await?;
-
-            for (range, Page { entries, more }) in ranges.iter().zip(pages) {
-                if let Some(last) = entries.last()
-                    && more
-                {
-                    self.intake.pending.push(range.after(&last.key).into());
-                }
-                // An empty range has cost a read too.
-                rows += entries.len() + 1;
-                entries.into_iter().for_each(|entry| self.copy_row(entry.key, Some(entry.value)));
+    /// Copies some of the changed keys, from the last on.
+    async fn copy_changed_keys(&mut self) -> Result<(), StoreFault> {
+        let keys = &self.intake.changed_keys;
+        let values = self.source.get_many(&keys[keys.len().saturating_sub(KEYS_AT_ONCE)..]).await?;
+        for value in values.into_iter().rev() {
+            if self.bytes < STEP_BYTES
+                && let Some(key) = self.intake.changed_keys.pop()
+            {
+                self.copy_row(key, value);
             }
         }
         Ok(())
@@ -179,6 +166,8 @@ impl Step<'_> {
 
     /// Makes a key of the target what it is in the source, if it belongs to the transfer.
     fn copy_row(&mut self, mut key: Bytes, value: Option<Value>) {
+        self.rows += 1;
+        // The notices in the main store are left behind: the partition's first owner looks at all marks and timers anyway.
         let Some(partition) = partition_of(&key, &|app| app == self.app) else { return };
         if !self.transfer.partitions.contains(&partition.number) {
             return;

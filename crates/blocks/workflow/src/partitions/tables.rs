@@ -105,9 +105,26 @@ pub(super) struct Changed {
     /// The ranges that it has deleted.
     #[prost(message, repeated, tag = "2")]
     pub(super) ranges: Vec<StoredRange>,
-    /// The prefixes of its stamped writes. Their revision is that of this row.
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    pub(super) prefixes: Vec<Bytes>,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) stamped: Vec<StampedKey>,
+}
+
+/// The key of a stamped write, apart from its revision. That is the one of the [`Changed`] row.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct StampedKey {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(super) prefix: Bytes,
+    #[prost(uint32, tag = "2")]
+    pub(super) index: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) suffix: Bytes,
+}
+
+impl StampedKey {
+    pub(super) fn at(&self, revision: u64) -> Bytes {
+        let stamp = Stamp { revision, index: self.index as u16 }.to_bytes();
+        [&self.prefix[..], &stamp[..], &self.suffix[..]].concat().into()
+    }
 }
 
 /// How far the target of a transfer has copied.
@@ -126,6 +143,9 @@ pub(super) struct Intake {
     /// Whether the last step has found the source frozen, and nothing left to copy.
     #[prost(bool, tag = "5")]
     pub(super) is_complete: bool,
+    /// The keys of the changes that have been taken, as far as they are still to be copied.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub(super) changed_keys: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
