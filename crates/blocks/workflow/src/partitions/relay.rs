@@ -5,32 +5,46 @@
 //! time therefore agree: no parcel has arrived that was not sent, and none is deleted that has not arrived.
 
 use super::{
-    directory::Directory,
+    directory::{Directory, Maps},
     layout::Partition,
-    map::PARTITIONS,
+    map::{MAIN, PARTITIONS},
     tables::{OUTBOX, RECEIVED, Received},
 };
 use crate::{tables::Keys, transaction::transact};
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use outrigger_kernel::StorageName;
 use outrigger_keyspace::{
     Direction, KeyRange, Level, Snapshot, Space, StoreFault, TransactError, Tx, Write,
     accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, planted::Bug, until_done};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
 
 /// The most parcels in one commit.
 const BATCH: Limit = Limit { rows: 256, bytes: 1 << 20 };
+/// How many parcels are read at once to find their destinations.
+const SAMPLE: Limit = Limit { rows: 32, bytes: 64 << 10 };
 /// A clock that is further behind another is wrong, and messages do not wait for it.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 /// What the log calls this work.
 const WORK: &str = "messages between workflows";
 
-/// Delivers the parcels of `source` as they come. A destination that is down does not hold up the others. It never ends.
+/// An app, and the number of one of its stores.
+type StoreId = (StorageName, u32);
+
+fn store_id(maps: &Maps, destination: &Partition) -> StoreId {
+    let store = match maps.get(&destination.app) {
+        Some(map) if destination.number < PARTITIONS => map.store_of(destination.number),
+        _ => MAIN,
+    };
+    (destination.app.clone(), store)
+}
+
+/// Delivers the parcels of `source` as they come. It never ends.
+///
+/// Each store has one delivery at a time. So a store that is down holds up no other, and its waiting parcels cost almost nothing.
 pub(super) async fn run(directory: &Arc<Directory>, source: &Partition) {
     let space = &directory.space();
-    let world = &**space.world();
     let mut changes = space.watch(OUTBOX.range(&(source.app.clone(), source.number)));
     let mut busy = BTreeSet::new();
     let mut deliveries = FuturesUnordered::new();
@@ -40,7 +54,7 @@ pub(super) async fn run(directory: &Arc<Directory>, source: &Partition) {
             if !is_due {
                 changes.changed().await;
             }
-            until_done(world, WORK, || destinations(space, source)).await
+            until_done(directory.world(), WORK, || destinations(directory, space, source, &busy)).await
         };
         let found = tokio::select! {
             biased;
@@ -51,35 +65,62 @@ pub(super) async fn run(directory: &Arc<Directory>, source: &Partition) {
             found = looking => Some(found),
         };
 
-        // A look that was cut short may have used up a change, and one that has ended may have passed over this destination.
+        // A look that was cut short may have used up a change, and one that has ended may have passed over this store.
         is_due = found.is_none();
-        for destination in found.into_iter().flatten() {
-            if busy.insert(destination.clone()) {
-                deliveries.push(async move {
-                    until_done(world, WORK, || deliver(directory, source, &destination)).await;
-                    destination
-                });
-            }
+        for (store, destinations) in found.into_iter().flatten() {
+            busy.insert(store.clone());
+            deliveries.push(async move {
+                deliver_all(directory, source, Vec::from_iter(destinations)).await;
+                store
+            });
         }
     }
 }
 
-/// The destinations for which `source` has parcels.
+/// The destinations for which `source` has parcels, by their stores. It passes over the stores that are `busy`.
 async fn destinations(
+    directory: &Directory,
     space: &Space,
     source: &Partition,
-) -> Result<BTreeSet<Partition>, StoreFault> {
+    busy: &BTreeSet<StoreId>,
+) -> Result<BTreeMap<StoreId, BTreeSet<Partition>>, StoreFault> {
     let snapshot = space.snapshot(Level::Linearizable).await?;
+    let maps = directory.maps();
     let mut left = OUTBOX.range(&(source.app.clone(), source.number));
-    let mut found = BTreeSet::new();
+    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
     loop {
-        let mut scan = Scan::new(&*snapshot, &OUTBOX, left.clone()).limit(BATCH);
-        let rows = scan.rows().await?;
-        found.extend(rows.into_iter().map(|row| Partition { app: row.key.2, number: row.key.3 }));
-        // The last destination may have any number of further parcels.
-        match found.last().and_then(|last| parcels(source, last).end) {
+        let mut scan = Scan::new(&*snapshot, &OUTBOX, left.clone()).limit(SAMPLE);
+        let mut last = None;
+        for row in scan.rows().await? {
+            let destination = Partition { app: row.key.2, number: row.key.3 };
+            let store = store_id(&maps, &destination);
+            if !busy.contains(&store) {
+                found.entry(store).or_default().insert(destination.clone());
+            }
+            last = Some(destination);
+        }
+
+        let Some(mut last) = last else { return Ok(found) };
+        // It may have any number of further parcels, and so may its neighbours in a store that is down.
+        while last.number < PARTITIONS
+            && busy.contains(&store_id(&maps, &Partition::new(&last.app, last.number + 1)))
+        {
+            last.number += 1;
+        }
+        match parcels(source, &last).end {
             Some(next) if scan.has_more() => left.start = next,
             _ => return Ok(found),
+        }
+    }
+}
+
+/// Delivers to `destinations`, which are in one store. While that is down, only one of them is tried again.
+async fn deliver_all(directory: &Arc<Directory>, source: &Partition, destinations: Vec<Partition>) {
+    let attempts = Vec::from_iter(destinations.iter().map(|to| deliver(directory, source, to)));
+    let results = join_all(attempts).await;
+    for (destination, result) in destinations.iter().zip(results) {
+        if result.is_err() {
+            until_done(directory.world(), WORK, || deliver(directory, source, destination)).await;
         }
     }
 }
