@@ -168,7 +168,11 @@ impl Routes {
             if let Some(partition) = partition {
                 form(partition).write(&mut write);
                 if let Some(transfer) = guards[&partition.app].transfer_of(partition.number) {
-                    log(logs.entry((partition.app.clone(), transfer.id)).or_default(), &write, stamp_index);
+                    log(
+                        logs.entry((partition.app.clone(), transfer.id)).or_default(),
+                        &write,
+                        stamp_index,
+                    );
                 }
             }
             stamp_index += u32::from(matches!(write, Write::PutStamped { .. }));
@@ -238,7 +242,11 @@ fn log(changed: &mut Changed, write: &Write, index: u32) {
     match write {
         Write::DeleteRange { range } => changed.ranges.push(range.clone().into()),
         Write::PutStamped { prefix, suffix, .. } => {
-            changed.stamped.push(StampedKey { prefix: prefix.clone(), index, suffix: suffix.clone() });
+            changed.stamped.push(StampedKey {
+                prefix: prefix.clone(),
+                index,
+                suffix: suffix.clone(),
+            });
         }
         write => changed.keys.push(write.start().clone()),
     }

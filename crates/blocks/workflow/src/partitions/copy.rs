@@ -116,7 +116,8 @@ impl Step<'_> {
 
     /// Copies the first rows of `range`. The rest stays pending.
     async fn copy_page(&mut self, range: KeyRange) -> Result<(), StoreFault> {
-        let Page { entries, more } = self.source.scan(&range, PAGE_ROWS, Direction::Forward).await?;
+        let Page { entries, more } =
+            self.source.scan(&range, PAGE_ROWS, Direction::Forward).await?;
         if let Some(last) = entries.last()
             && more
         {

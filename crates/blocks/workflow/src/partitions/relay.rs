@@ -18,7 +18,11 @@ use outrigger_keyspace::{
     accepted::continuing,
 };
 use outrigger_work::{Limit, Scan, planted::Bug, until_done};
-use std::{collections::{BTreeMap, BTreeSet}, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 /// The most parcels in one commit.
 const BATCH: Limit = Limit { rows: 256, bytes: 1 << 20 };
@@ -54,7 +58,8 @@ pub(super) async fn run(directory: &Arc<Directory>, source: &Partition) {
             if !is_due {
                 changes.changed().await;
             }
-            until_done(directory.world(), WORK, || destinations(directory, space, source, &busy)).await
+            until_done(directory.world(), WORK, || destinations(directory, space, source, &busy))
+                .await
         };
         let found = tokio::select! {
             biased;
