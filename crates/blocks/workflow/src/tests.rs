@@ -17,6 +17,7 @@ mod family;
 mod flow;
 mod functions;
 mod lifecycle;
+mod partitions;
 mod problems;
 mod recorded;
 mod repairable;

@@ -170,3 +170,14 @@ pub(super) async fn spread(
     };
     Ok(transact(space, body).await?.0)
 }
+
+#[cfg(test)]
+#[test]
+fn only_a_decided_map_makes_a_store_foreign() {
+    let ours = Map::new(1).changed(|map| map.add_store("a"));
+    let guard = |map| Some(Guard { name: "a".to_owned(), map });
+    assert!(verify(guard(Map::new(2)), &ours, "a").is_ok());
+
+    let theirs = Map::new(2).changed(|map| map.add_store("a"));
+    assert_eq!(verify(guard(theirs), &ours, "a"), Err(WrongStore::Foreign));
+}

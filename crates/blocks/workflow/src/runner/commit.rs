@@ -157,7 +157,8 @@ impl Runner {
 
         woken.iter().for_each(|instance| self.hub.signal(instance, Signal::Wake));
         // If the app has got its first map during the commit, these messages have become parcels, and no notice comes with them.
-        let partition = |instance: &str| self.hub.directory().partition_of(&self.keys.engine, instance);
+        let partition =
+            |instance: &str| self.hub.directory().partition_of(&self.keys.engine, instance);
         if woken.iter().any(|instance| partition(instance) != partition(&self.keys.instance)) {
             self.wake_when_decided(woken.clone());
         }
