@@ -185,3 +185,94 @@ impl Step<'_> {
         self.tx.write(Write::Put { key, value: bytes, expires_at });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        partitions::{Directory, StoreAccess, map::Map},
+        tables::{Keys, Message},
+    };
+    use outrigger_kernel::World;
+    use outrigger_keyspace::memory::Memory;
+    use outrigger_sim::SimWorld;
+    use std::{ops::Range, sync::Arc};
+
+    struct OneStore(Space);
+
+    impl StoreAccess for OneStore {
+        fn store(&self, _: &StorageName, _: &str) -> Space {
+            self.0.clone()
+        }
+    }
+
+    /// The history and the inbox of an instance.
+    async fn rows(view: &Space, keys: &Keys) -> Vec<(Bytes, Bytes)> {
+        let snapshot = view.snapshot(Level::Linearizable).await.unwrap();
+        let mut rows = Vec::new();
+        for mut left in [keys.history(), keys.inbox()] {
+            while let Some(row) =
+                snapshot.scan(&left, 1, Direction::Forward).await.unwrap().entries.pop()
+            {
+                left = left.after(&row.key);
+                rows.push((row.key, row.value.bytes));
+            }
+        }
+        rows
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_has_what_has_changed_between_its_steps() {
+        let world: Arc<dyn World> = SimWorld::new(1);
+        let [main, target] =
+            [(); 2].map(|()| Space::new(Memory::new(Arc::clone(&world)), Arc::clone(&world)));
+        let app = &StorageName::from_text("shop");
+        let directory = Directory::new(main.clone());
+        directory.set_access(Arc::new(OneStore(target.clone())));
+        directory.add(app, &["a".to_owned()]).await.unwrap();
+        let decide = async |change: fn(&mut Map)| {
+            let next = directory.map_of(app).unwrap().changed(change);
+            assert!(directory.decide(app, next.clone()).await.unwrap());
+            directory.spread(app, &next, 1).await.unwrap();
+            next
+        };
+
+        let view = &directory.space();
+        let keys = &Keys::from_text("shop", "order-1");
+        let write_history = async |numbers: Range<u32>, bytes: usize| {
+            let value = Bytes::from(vec![1; bytes]);
+            let put = |number| Write::Put {
+                key: keys.batch(number),
+                value: value.clone(),
+                expires_at: None,
+            };
+            view.write(numbers.map(put).collect()).await.unwrap();
+        };
+        write_history(0..2 * STEP_ROWS as u32, 1).await;
+        let transfer = decide(|map| map.transfer = map.next_transfer()).await.transfer.unwrap();
+        let step = async || step(app, &transfer, [&main, &target]).await.unwrap();
+        assert_eq!(step().await, Copied::Part);
+
+        // The first scan finds the later rows, and the logged deletion then removes them from the copy.
+        view.write(vec![Write::DeleteRange { range: keys.history() }]).await.unwrap();
+        for _ in 0..2 * CHANGES_MAX.rows {
+            let writes = keys.enqueue_writes(&Message::default());
+            view.write([&[keys.notice_write()][..], &writes[..]].concat()).await.unwrap();
+        }
+        write_history(10_000..10_010, 1).await;
+        while step().await == Copied::Part {}
+
+        // More than one step takes.
+        write_history(0..3, STEP_BYTES / 2).await;
+        view.write(keys.enqueue_writes(&Message::default()).into()).await.unwrap();
+        view.write(vec![Write::Delete { key: keys.batch(10_000) }]).await.unwrap();
+        let expected = rows(view, keys).await;
+        assert_eq!(expected.len(), 3 + 9 + 2 * CHANGES_MAX.rows + 1);
+
+        let frozen = decide(|map| map.set_frozen(true)).await;
+        assert_eq!(step().await, Copied::Part);
+        assert_eq!(step().await, Copied::Frozen(frozen.version));
+        decide(Map::switch).await;
+        assert!(rows(view, keys).await == expected, "the copy differs");
+    }
+}
