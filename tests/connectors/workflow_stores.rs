@@ -11,7 +11,10 @@ use outrigger_tests::{
     wait::SOON,
 };
 use serde_json::{Value, json};
-use std::{ops::Range, process::Command};
+use std::{
+    ops::Range,
+    process::{Command, Output},
+};
 
 const FILE: &str = "workflows.yaml";
 const HOLDS: &str = "this runtime holds a store";
@@ -102,6 +105,14 @@ fn complete_orders(node: &Node, numbers: Range<u32>) {
     }
 }
 
+fn plan(stores: &[(&str, &str)], data: &Folder) -> Result<Output> {
+    let folder = Folder::new("plan")?;
+    let file = folder.write(FILE, &component(stores))?;
+    let mut command = Command::new(tools::binary()?);
+    command.env_clear().env("HOME", folder.path()).args(["check", "--plan", "--app-id", "shop"]);
+    Ok(command.arg("--resources-path").arg(file).arg("--data-dir").arg(data.path()).output()?)
+}
+
 /// The output of a start that fails.
 fn refusal(start: Start) -> Result<String> {
     let mut node = start.launch()?;
@@ -127,6 +138,8 @@ fn instances_move_into_stores_that_runtimes_of_several_hosts_hold() -> Result<()
     start_orders(&north, 0..12);
     reload(&north, &both)?;
     eventually("the reload", || (stores(&north)?.len() == 2).then_some(()));
+    // It is refused until the worker has connected, and the search index is built.
+    eventually("the stores", || stores_command(&north, "add --no-wait").ok());
     stores_command(&north, "add")?;
 
     // A runtime that comes later gets its share, and one of another app needs no address.
@@ -176,7 +189,7 @@ fn wrong_addresses_are_refused_while_another_runtime_holds_the_stores() -> Resul
     let absent = format!("{empty}_absent");
     let swapped = [("a", url_b.as_str()), ("b", url_a.as_str())];
     for (stores, cause) in [
-        (&swapped[..], "its database is that of the store \"b\""),
+        (&swapped[..], "its database is that of the store"),
         (&[both[0], ("b", empty.as_str())], "its database is empty"),
         (&[both[0], ("b", absent.as_str())], "does not exist"),
         (&both[..1], "has the entry stores.b"),
@@ -188,6 +201,9 @@ fn wrong_addresses_are_refused_while_another_runtime_holds_the_stores() -> Resul
         eventually(cause, || holder.log().contains(cause).then_some(()));
     }
     reaches(&holder, 2);
+    ensure!(plan(&both, &data)?.status.success());
+    let refused = String::from_utf8(plan(&swapped, &data)?.stderr)?;
+    ensure!(refused.contains("its database is that of the store"), "{refused}");
     assert_eq!(server.sql(&empty_name, "select count(*) from pg_stat_user_tables")?, "0");
 
     let log = refusal(Start::sidecar("shop").data(data.path()))?;

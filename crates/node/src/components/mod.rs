@@ -338,6 +338,10 @@ impl Builder<'_> {
                 Some(Block::SecretStores) => false,
                 // Such a store cannot be searched, and its program writes to the database when it is initialised.
                 Some(Block::State) => is_served_by_program,
+                // The plan checks the addresses of its stores.
+                Some(Block::Workflow) => {
+                    !component.metadata.iter().any(|entry| entry.name.starts_with("stores."))
+                }
                 _ => true,
             };
         if is_unconnected && !matches!(block, Some(Block::Pubsub | Block::State)) {

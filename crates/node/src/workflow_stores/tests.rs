@@ -54,7 +54,7 @@ async fn wrong_entries_are_refused() {
         (long.as_str(), "DOWN", "the name of a store"),
         ("stores.a", " ", "it is empty"),
     ] {
-        let message = plan(&[(entry, value)]).await.unwrap_err();
+        let message = plan(&[("stores.first", "DOWN"), (entry, value)]).await.unwrap_err();
         assert!(message.contains(cause) && !message.contains(PASSWORD), "{entry}: {message}");
     }
 }

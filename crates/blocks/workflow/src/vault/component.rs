@@ -92,7 +92,12 @@ impl Factory for StorageFactory {
             primary,
             secondary,
             allows_unencrypted: settings.switch(ALLOW_UNENCRYPTED)? == Some(true),
-            archive: archive(assembly, component, settings)?,
+            // Opening an archive creates its folder.
+            archive: if assembly.is_dry_run {
+                None
+            } else {
+                archive(assembly, component, settings)?
+            },
             stores: addresses(component, values)?,
         };
 
