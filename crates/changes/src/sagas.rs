@@ -73,7 +73,7 @@ impl Sagas<'_> {
             return false;
         }
         let storage_name = app.storage_name();
-        let asking = Box::pin(renamed_triggers::is_quiet(
+        let asking = Box::pin(renamed_triggers::is_quiet_at(
             space,
             app.host.map(|host| &**host),
             &storage_name,

@@ -192,11 +192,19 @@ async fn find_in_reply_group(
     Ok(None)
 }
 
-/// Whether the saga `name` is known to have started no instance lately. Only the app's `host` reaches its workflow stores, if it has any.
+/// Whether the saga `name` is known to have started no instance lately.
+///
+/// # Errors
+/// If the store cannot be read, or the app has workflow stores.
+pub async fn is_quiet(space: &Space, app: &StorageName, name: &str) -> Result<bool, WorkflowError> {
+    is_quiet_at(space, None, app, name).await
+}
+
+/// The same with the app's `host`, which reaches its workflow stores.
 ///
 /// # Errors
 /// If the store cannot be read.
-pub async fn is_quiet(
+pub async fn is_quiet_at(
     space: &Space,
     host: Option<&Host>,
     app: &StorageName,
