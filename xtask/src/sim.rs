@@ -5,7 +5,7 @@
 //! | `--seeds N` | how many seeds of each invariant | 1,000 |
 //! | `--from S` | the first of them | 0 |
 //! | `--seed S` | that seed alone, written out step by step | |
-//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/blocks/events`, or `cluster`: the Raft engine, or `clocks`: its time | all |
+//! | `--only NAME` | the invariant of that file in `crates/sim/tests/invariants`; `work` is the model test, and `work::jobs` one of its adapters. Or `events`: the histories of messages in `crates/blocks/events`, or `cluster`: the Raft engine, or `clocks`: its time, or `many-stores`: workflows with 64 stores and 200 processes | all |
 //!
 //! The normal test run has a few seeds of each; this command runs more, optimised.
 
@@ -27,9 +27,16 @@ const OTHERS: [(&str, &str, &str); 3] = [
     ("cluster", "outrigger-engine-raft", "faults::nothing_is_lost"),
 ];
 
+/// Workflows with 64 stores and 200 processes. It runs only when it is asked for, since each seed takes long.
+const MANY_STORES: &str = "many-stores";
+
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let plan = plan(arguments)?;
     let only = plan.only.as_deref();
+    if only == Some(MANY_STORES) {
+        let arguments = ["--ignored", "among_many_stores"].map(str::to_owned);
+        return simulate(&plan, &["outrigger-sim", "--test", "invariants"], arguments.into_iter());
+    }
     if OTHERS.iter().all(|(name, ..)| only != Some(name)) {
         let only = only.map(|name| format!("{name}::"));
         simulate(&plan, &["outrigger-sim", "--test", "invariants"], only.into_iter())?;

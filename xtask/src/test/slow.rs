@@ -54,6 +54,10 @@ const SLOW: &[(&str, &[&str])] = &[
             "data::shards::finds_planted_bugs",
             "data::sites::finds_planted_bugs",
             "work::workflows::finds_activities_that_start_after_the_end",
+            // `tests::stores` of workflows, and `finds_parcels_that_are_applied_twice`.
+            "data::workflow_stores::finds_a_switch_without_a_freeze",
+            "data::workflow_stores::finds_commits_that_ignore_the_guard",
+            "data::workflow_stores::workflows_outlast_moves",
         ],
     ),
     ("connectors", SLOW_CONNECTORS),

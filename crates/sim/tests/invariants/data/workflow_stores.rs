@@ -43,9 +43,9 @@ fn workflows_outlast_moves() {
 }
 
 #[test]
-#[ignore = "each seed takes long: `cargo xtask sim` runs it"]
+#[ignore = "each seed takes long: `cargo xtask sim --only many-stores` runs it"]
 fn workflows_outlast_moves_among_many_stores() {
-    Series { name: "data::workflow_stores", seeds: 1, sometimes: &[], run: run_large }.hold();
+    Series { name: "many-stores", seeds: 1, sometimes: &[], run: run_large }.hold();
 }
 
 #[test]
