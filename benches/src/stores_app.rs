@@ -77,8 +77,15 @@ pub(crate) fn start(main: &Database<'_>, stores: &[Database<'_>]) -> Result<Work
 
     let port = app.server.port;
     let headers = [("content-type", "application/json")];
-    let added = http::send(port, "POST", &format!("{STORES}/add"), &headers, b"{}")?;
-    ensure!(added.status == 202, "{}\n{}", added.text(), app.server.log());
+    // The first store is refused until the search index is built.
+    let mut refusal = String::new();
+    let added = wait::poll(wait::SOON, || {
+        let response = http::send(port, "POST", &format!("{STORES}/add"), &headers, b"{}").ok()?;
+        refusal = response.text();
+        (response.status == 202).then_some(())
+    });
+    ensure!(added.is_some(), "{refusal}\n{}", app.server.log());
+
     let settled = wait::poll(MOVES_TIMEOUT, || {
         let status = http::send(port, "GET", STORES, &[], b"").ok()?.json();
         (status["isSettled"] == true).then_some(())

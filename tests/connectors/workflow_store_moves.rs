@@ -87,8 +87,14 @@ impl Shop {
     }
 
     fn change(&self, path: &str, body: &Value) -> Result<()> {
-        let response = self.runtimes[0].post(&format!("{STORES}/{path}"), body)?;
-        ensure!(response.status == 202, "{path}: {}", response.text());
+        // The first store is refused while the search index is built, and any change while a store is not reached again.
+        let mut refusal = String::new();
+        let accepted = wait::poll(MOVES_TIMEOUT, || {
+            let response = self.runtimes[0].post(&format!("{STORES}/{path}"), body).ok()?;
+            refusal = response.text();
+            (response.status == 202).then_some(())
+        });
+        ensure!(accepted.is_some(), "{path}: {refusal}");
         println!("{path} {body}");
         Ok(())
     }

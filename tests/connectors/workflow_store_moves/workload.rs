@@ -91,6 +91,8 @@ impl Workload {
             failed_requests: AtomicUsize::new(0),
             is_ending: AtomicBool::new(false),
         });
+        // Waits until a worker is connected.
+        runtime.block_on(Arc::clone(&shared).probe("first".to_owned()));
 
         runtime.block_on(
             stream::iter(0..residents)
