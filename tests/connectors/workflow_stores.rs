@@ -255,3 +255,21 @@ fn a_store_outlasts_its_server_and_its_holders() -> Result<()> {
     assert_eq!(held(&second), 1);
     Ok(())
 }
+
+#[test]
+fn the_holder_of_a_store_says_why_it_is_down() -> Result<()> {
+    let mut server = Postgres::start()?;
+    let (_, url) = server.database()?;
+    let holder = shop(&[("a", &url)]).ready()?;
+    stores_command(&holder, "add --no-wait")?;
+    reaches(&holder, 1);
+
+    server.kill();
+    let place = format!("127.0.0.1:{}", server.port);
+    eventually("the cause", || {
+        stores(&holder)?[0]["failure"].as_str()?.contains(&place).then_some(())
+    });
+    server.restart()?;
+    reaches(&holder, 1);
+    Ok(())
+}

@@ -19,7 +19,7 @@ pub(super) struct Holding {
     pub(super) holder: Option<Holder>,
     #[prost(message, optional, tag = "2")]
     turn: Option<Turn>,
-    /// Why the last candidate could not claim the database.
+    /// Why the last candidate could not claim the database, or its holder cannot reach it.
     #[prost(string, tag = "3")]
     failure: String,
     #[prost(uint64, tag = "4")]
@@ -62,7 +62,7 @@ impl Holding {
         self.turn.as_ref().filter(is_running)
     }
 
-    /// Why no candidate can claim the database, if that is recent.
+    /// Why the database cannot be used, if that is recent.
     pub(super) fn failure(&self, now: Wall) -> Option<&str> {
         let is_recent = now.distance(Wall(self.failed_at_ms)) < FAILURE_KEPT_FOR;
         (is_recent && !self.failure.is_empty()).then_some(self.failure.as_str())
@@ -204,7 +204,7 @@ impl Board {
         drop(self.change(name, change).await);
     }
 
-    /// Tells all processes why the database cannot be claimed, so that their requests need not wait.
+    /// Tells all processes why the database cannot be used, so that their requests need not wait.
     pub(super) async fn report(&self, name: &str, failure: &str) {
         let change = |row: &mut Holding| {
             failure.clone_into(&mut row.failure);

@@ -7,7 +7,7 @@ use super::{
 use outrigger_engine_remote::{BoxError, Opened, Refused, Server};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, World, within};
 use outrigger_keyspace::Space;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(2);
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a holder that lets go finishes the requests that are under way.
 const GRACE: Duration = Duration::from_secs(1);
-/// How often a holder makes sure that it reaches the main store, and how long that may take.
+/// How often a holder makes sure that it reaches the main store and its database, and how long that may take.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Each process of an app has a connection, twice as many during an update, and other apps add theirs.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -239,6 +239,7 @@ impl Candidate {
             reason = failure => reason,
             reason = Box::pin(self.while_announced(database, term)) => reason.to_owned(),
             () = self.until_cut_off(database) => "it has lost the main store".to_owned(),
+            never = Box::pin(self.report_outages(database)) => match never {},
         };
         tracing::info!(app, store, "this runtime lets go of a store: {reason}");
 
@@ -296,6 +297,22 @@ impl Candidate {
                 within(self.world(), self.after(PING_INTERVAL), self.board.main.ping()).await;
             if !matches!(pinged, Ok(Ok(()))) && database.is_wanted().await {
                 return;
+            }
+        }
+    }
+
+    /// Tells all processes why the database does not respond. The engine keeps their requests waiting, so they see only a timeout.
+    async fn report_outages(&self, database: &dyn Database) -> Infallible {
+        loop {
+            self.world().sleep(PING_INTERVAL).await;
+            let pinged = within(self.world(), self.after(PING_INTERVAL), self.space.ping()).await;
+            if matches!(pinged, Ok(Ok(()))) {
+                continue;
+            }
+
+            while let Err(failure) = database.check().await {
+                self.board.report(&self.name, &failure.to_string()).await;
+                self.world().sleep(TURN).await;
             }
         }
     }

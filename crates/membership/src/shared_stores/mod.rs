@@ -112,6 +112,14 @@ impl SharedStores {
         stores.entry(name.to_owned()).or_insert_with(open).space.clone()
     }
 
+    /// Why a runtime with the address of that store has just failed to use its database.
+    #[must_use]
+    pub fn failure(&self, app: &StorageName, name: &str) -> Option<String> {
+        let rows = self.apps.read().get(app)?.board.get()?.rows();
+        let row = rows.borrow().of(name);
+        row.failure(self.main.now()).map(str::to_owned)
+    }
+
     fn open(&self, board: &Arc<Board>, name: &str, databases: watch::Receiver<Databases>) -> Store {
         let link = Link::new(Dialler::new(Arc::clone(board), name, self.tunnels.clone()));
         self.spawn_until_closed("store link", Arc::clone(&link).renew_after_failures());

@@ -25,6 +25,10 @@ impl StoreAccess for Access {
     fn store(&self, app: &StorageName, name: &str) -> Space {
         self.0.store(app, name)
     }
+
+    fn failure(&self, app: &StorageName, name: &str) -> Option<String> {
+        self.0.failure(app, name)
+    }
 }
 
 impl Node {

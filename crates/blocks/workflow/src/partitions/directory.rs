@@ -35,12 +35,19 @@ pub(super) const ANNOUNCED_AFTER: Duration =
 const FREEZE_MAX: Duration = Duration::from_secs(2);
 /// How long a store may take to respond, as during a failover. From then on requests fail at once, until it is back.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
+/// The same for a store that is reported to be down. A caller with little time, such as `doctor`, must get to the other stores.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The way to the stores of workflows.
 pub trait StoreAccess: Send + Sync + 'static {
     /// The store `name` of `app`, which may be any app. It is called for each request, so it must not wait, and must return clones of
     /// one space. Requests to that fail while the store cannot be reached.
     fn store(&self, app: &StorageName, name: &str) -> Space;
+
+    /// Why some process has just failed to use that store. It is only a hint, since the fault may be with that process.
+    fn failure(&self, _app: &StorageName, _name: &str) -> Option<String> {
+        None
+    }
 }
 
 /// By app.
@@ -340,7 +347,12 @@ impl Directory {
     ) -> Result<T, ReadError> {
         let space = self.store(app, map, number)?;
         let Some(store) = map.store(number) else { return read(space).await };
-        let result = space.unless_unavailable(RESPONSE_TIMEOUT, read(space.clone())).await;
+        let reported = || self.access.get()?.failure(app, &store.name);
+        let timeout = if reported().is_some() { CONFIRMATION_TIMEOUT } else { RESPONSE_TIMEOUT };
+        let responded = space.unless_unavailable(timeout, read(space.clone())).await;
+
+        // A timeout says nothing about its cause.
+        let result = responded.map_err(|error| reported().map_or(error, ReadError::Unavailable));
         result.flatten().map_err(|error| match error {
             ReadError::Unavailable(why) => failure_of(&store.name, why),
             damaged => damaged,
