@@ -257,6 +257,34 @@ fn a_store_outlasts_its_server_and_its_holders() -> Result<()> {
 }
 
 #[test]
+fn a_schedule_can_be_paused_while_the_store_of_its_instance_is_down() -> Result<()> {
+    const SAGA: &str = "
+apiVersion: outrigger.dev/v1
+kind: Saga
+metadata: {name: report}
+scopes: [shop]
+spec:
+  triggers: [{schedule: '@every 24h'}]
+  steps: [{name: approve, wait: {signal: approval}}]
+";
+    let mut server = Postgres::start()?;
+    let (_, url) = server.database()?;
+    let node = shop(&[("a", &url)]).resource("report.yaml", SAGA).ready()?;
+    stores_command(&node, "add")?;
+    node.post("/v1.0-alpha1/schedules/report/run", &json!({}))?;
+    eventually("the instance", || {
+        let schedule = node.get("/v1.0-alpha1/schedules/report").ok()?.json();
+        (schedule["lastInstance"]["runtimeStatus"] == "RUNNING").then_some(())
+    });
+
+    server.kill();
+    let paused = node.post("/v1.0-alpha1/schedules/report/pause", &json!({}))?;
+    ensure!(paused.status == 200, "{}", paused.text());
+    assert_eq!(paused.json()["lastInstance"]["runtimeStatus"], "UNKNOWN");
+    Ok(())
+}
+
+#[test]
 fn the_holder_of_a_store_says_why_it_is_down() -> Result<()> {
     let mut server = Postgres::start()?;
     let (_, url) = server.database()?;

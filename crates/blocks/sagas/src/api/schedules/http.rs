@@ -24,7 +24,7 @@ use outrigger_server::{
     http::{Exchange, Operation, Request, answer::Json, query::Parameter},
     parameters, routes,
 };
-use outrigger_workflow::{Instance, api};
+use outrigger_workflow::api;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, time::Duration};
@@ -37,6 +37,8 @@ const CONCURRENCY_MAX: u32 = 100;
 const NAMED_MAX: usize = 10;
 /// How long the request for a run waits for its instance.
 const STARTED_WITHIN: Duration = Duration::from_secs(2);
+/// The status of an instance whose store is down.
+const UNKNOWN: &str = "UNKNOWN";
 
 routes! {
     /// Lists the schedules of the app's workflows and sagas.
@@ -165,7 +167,7 @@ pub struct ScheduledInstance {
     pub id: String,
     /// The time that it is for.
     pub time: String,
-    /// Its status, such as `RUNNING`. Absent once it has been purged.
+    /// Its status, such as `RUNNING`. Absent once it has been purged, and `UNKNOWN` while its store is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runtime_status: Option<String>,
 }
@@ -274,30 +276,36 @@ impl DeclaredSchedule {
         committed.map_err(|error| store_fault(error.into_error()))?.0.map_err(refusal)
     }
 
-    fn scheduled(&self, time: Wall, instance: Option<&Instance>) -> ScheduledInstance {
-        ScheduledInstance {
-            id: self.identity.instance_id(time),
-            time: shown_time(time),
-            runtime_status: instance.map(|instance| api::status(instance).to_owned()),
-        }
+    /// The instance for `time`, and whether it may be unfinished.
+    async fn scheduled(&self, host: &Host, time: Wall) -> Result<(ScheduledInstance, bool), Fault> {
+        let workflows = api::find(host, None)?;
+        let (status, is_open) = match self.identity.instance(&workflows, time).await {
+            Ok(Some((_, instance))) => {
+                (Some(api::status(&instance).to_owned()), !instance.has_ended())
+            }
+            Ok(None) => (None, false),
+            // The ledger is in the main store. An order that has been stored there must not look as if it had failed.
+            Err(StoreFault::Unavailable(_)) => (Some(UNKNOWN.to_owned()), true),
+            Err(fault) => return Err(store_fault(fault)),
+        };
+
+        let id = self.identity.instance_id(time);
+        Ok((ScheduledInstance { id, time: shown_time(time), runtime_status: status }, is_open))
     }
 
     async fn shown(self, host: &Host) -> Result<ShownSchedule, Fault> {
         let (ledger, due) = self.read().await.map_err(store_fault)?;
         let mut last_instance = None;
         if let Some(time) = ledger.last_ms.map(Wall) {
-            let workflows = api::find(host, None)?;
-            let found = self.identity.instance(&workflows, time).await.map_err(store_fault)?;
-            last_instance =
-                Some(self.scheduled(time, found.as_ref().map(|(_, instance)| instance)));
+            let (instance, _) = self.scheduled(host, time).await?;
+            last_instance = Some(instance);
         }
 
         let mut backfill_instances = Vec::new();
         for time in ledger.backfilling_ms.iter().copied().map(Wall) {
-            let workflows = api::find(host, None)?;
-            let found = self.identity.instance(&workflows, time).await.map_err(store_fault)?;
-            if let Some((_, instance)) = found.filter(|(_, instance)| !instance.has_ended()) {
-                backfill_instances.push(self.scheduled(time, Some(&instance)));
+            let (instance, is_open) = self.scheduled(host, time).await?;
+            if is_open {
+                backfill_instances.push(instance);
             }
         }
 
