@@ -55,7 +55,7 @@ impl Workflows {
         }
         if has_earlier_release(self.hub()).await? {
             obstacles.push(
-                "a runtime of a release before 0.5 uses the main store: upgrade it".to_owned(),
+                "a runtime of a release before 0.5 uses the main store: upgrade the runtimes of all apps, whose versions `outrigger doctor` lists".to_owned(),
             );
         }
         for engine in self.engines() {

@@ -8,7 +8,6 @@ use super::{
 use crate::{
     hub::Action,
     partitions::{ChangeError, StoreState, StoresStatus, TransferStatus, WrongStore},
-    search::has_earlier_release,
     workflows::Workflows,
 };
 use outrigger_keyspace::StoreFault;
@@ -192,7 +191,7 @@ async fn add(
     let workflows = find(x.host, None)?;
     let named = named_stores(&workflows);
     if named.is_empty() {
-        return Err(refusal("this runtime's workflow component has no entry stores.NAME"));
+        return Err(refusal("this runtime's workflow component has no entry stores.NAME: first name the stores in a component of the type workflow.outrigger"));
     }
     if let Some(unknown) = names.iter().find(|name| !named.contains(name)) {
         let named = named.join(", ");
@@ -219,11 +218,6 @@ async fn add(
 
 /// Refuses while something depends on all instances being in the main store.
 async fn check_first_store(workflows: &Workflows) -> Result<(), Fault> {
-    if has_earlier_release(workflows.hub()).await.map_err(store_fault)? {
-        return Err(refusal(
-            "a runtime older than 0.5 uses the main store, and would go on looking for instances there",
-        ));
-    }
     let obstacles = workflows.obstacles_to_stores().await.map_err(store_fault)?;
     if obstacles.is_empty() { Ok(()) } else { Err(refusal(obstacles.join("; "))) }
 }
