@@ -129,6 +129,14 @@ impl Runner {
         };
         let (has_unread, committed) = match committed.map_err(TransactError::into_error) {
             Ok(committed) => committed,
+            // Its partition has left the main store, which this commit was the first to see. So it had the fence of the wrong slot.
+            Err(Failure::Store(fault))
+                if !fault.is_uncertain()
+                    && self.hub.ownership.slot_number(&self.keys.instance) != own_slot =>
+            {
+                self.invalidate();
+                return Ok(false);
+            }
             Err(Failure::Store(fault)) => {
                 if fault.is_uncertain() {
                     self.wake_when_decided(woken);
