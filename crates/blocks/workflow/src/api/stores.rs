@@ -191,7 +191,9 @@ async fn add(
     let workflows = find(x.host, None)?;
     let named = named_stores(&workflows);
     if named.is_empty() {
-        return Err(refusal("this runtime's workflow component has no entry stores.NAME: first name the stores in a component of the type workflow.outrigger"));
+        return Err(refusal(
+            "this runtime's workflow component has no entry stores.NAME: first name the stores in a component of the type workflow.outrigger",
+        ));
     }
     if let Some(unknown) = names.iter().find(|name| !named.contains(name)) {
         let named = named.join(", ");
