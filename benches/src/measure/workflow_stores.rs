@@ -24,7 +24,7 @@ use std::{
 use tokio::task::JoinSet;
 
 /// Commits a second of a capped store. Two cores can keep eight such stores busy.
-const CAP: u32 = 200;
+const CAP: u32 = 80;
 /// Enough that each capped store always has a commit waiting, although ids fall unevenly on the stores.
 const CLIENTS_PER_STORE: usize = 24;
 /// How long a rate is measured.
