@@ -69,14 +69,6 @@ pub(crate) const ENTRIES: &[Group] = &[
         ],
     },
     Group { owners: &["state.replicated"], settings: &[secret("secret")] },
-    // Without its index a query works until the store has grown, so no test would show the typo. Other types have entries such as
-    // `queryIndexes` of their own.
-    Group {
-        owners: &["state.outrigger", "state.postgresql", "state.postgres"],
-        settings: &[
-            optional("indexes", "\"customer.id, status+day\"").mistaken_for(&["index", "indices"])
-        ],
-    },
     Group { owners: &["pubsub.*"], settings: TOPIC_SCOPES },
     Group {
         owners: &["pubsub.*"],

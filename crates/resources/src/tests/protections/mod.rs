@@ -81,22 +81,6 @@ fn harmless_keys_and_documents_of_other_systems_are_not_refused() {
 }
 
 #[test]
-fn an_entry_about_indexes_is_refused_only_where_it_is_a_typo() {
-    let is_refused = |type_name: &str, entry: &str| {
-        let spec =
-            format!("{{type: {type_name}, version: v1, metadata: [{{name: {entry}, value: a}}]}}");
-        let text = format!(
-            "{{apiVersion: dapr.io/v1alpha1, kind: Component, metadata: {{name: a}}, spec: {spec}}}"
-        );
-        severities(&text).contains(&Severity::Error)
-    };
-    assert!(is_refused("state.postgresql", "index"));
-    assert!(!is_refused("state.postgresql", "queryIndexes"));
-    assert!(!is_refused("state.mine", "index"));
-    assert!(!is_refused("bindings.mine", "indexes"));
-}
-
-#[test]
 fn many_warnings_hide_no_refusal() {
     let noise = "{apiVersion: v1, kind: Service}\n---\n".repeat(300);
     let policy = "{apiVersion: v1, kind: WorkflowAccessPolicy}";
