@@ -130,10 +130,11 @@ impl fmt::Display for Issue {
 
 impl std::error::Error for Issue {}
 
-/// `text` with stars in place of the logins in URLs and of hexadecimal keys. Every character stays in its column.
+/// `text` with stars in place of the logins in URLs, the passwords in connection strings and hexadecimal keys. Every character stays in its column.
 pub(crate) fn masked(text: &str) -> String {
     /// The digits of the shortest encryption key, less a few for one that was cut off.
     const KEY_DIGITS_MIN: usize = 28;
+    const PASSWORD: &str = "password=";
     let logins = text.split("://").skip(1).filter_map(|rest| {
         let url = rest.split([' ', '"']).next()?;
         Some(url.rsplit_once('@')?.0).filter(|login| login.contains(':'))
@@ -141,7 +142,31 @@ pub(crate) fn masked(text: &str) -> String {
     let keys = text
         .split(|c: char| !c.is_ascii_hexdigit())
         .filter(|digits| digits.len() >= KEY_DIGITS_MIN);
-    logins.chain(keys).fold(text.to_owned(), |text, secret| {
-        text.replace(secret, &"*".repeat(secret.chars().count()))
-    })
+    let stars = |secret: &str| "*".repeat(secret.chars().count());
+    let mut shown = logins
+        .chain(keys)
+        .fold(text.to_owned(), |text, secret| text.replace(secret, &stars(secret)));
+
+    // A password may be an ordinary word, so it is replaced only where it stands.
+    for rest in text.split(PASSWORD).skip(1) {
+        let (quote, password) = match rest.strip_prefix('\'') {
+            Some(quoted) => ("'", quoted.split('\'').next()),
+            None => ("", rest.split([' ', '"', '\'']).next()),
+        };
+        let password = password.unwrap_or_default();
+        let written = |password: &str| format!("{PASSWORD}{quote}{password}");
+        shown = shown.replacen(&written(password), &written(&stars(password)), 1);
+    }
+    shown
+}
+
+#[cfg(test)]
+#[test]
+fn the_password_of_a_connection_string_is_masked() {
+    for (text, shown) in [
+        ("'user=shop password=shop'", "'user=shop password=****'"),
+        ("password='p w' host=db", "password='***' host=db"),
+    ] {
+        assert_eq!(masked(text), shown);
+    }
 }
