@@ -344,6 +344,12 @@ fn indented(value: &Value, depth: usize) -> String {
 
 /// The body that a freshly started runtime serves at `path` of the port that `port_flag` sets.
 fn served(binary: &Path, flags: &[&str], port_flag: &str, path: &str) -> Result<String> {
+    // The tests run meanwhile, and one of them may take the port before the runtime does.
+    let attempt = || served_once(binary, flags, port_flag, path);
+    attempt().or_else(|_| attempt())
+}
+
+fn served_once(binary: &Path, flags: &[&str], port_flag: &str, path: &str) -> Result<String> {
     let port = TcpListener::bind(("127.0.0.1", 0))?.local_addr()?.port();
     let mut command = shell::command(
         &binary.to_string_lossy(),
