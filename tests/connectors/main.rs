@@ -57,5 +57,7 @@ mod state_stacks;
 mod subscriber_wait;
 mod triggers;
 mod two_phase;
+mod workflow_store_backups;
 mod workflow_store_moves;
+mod workflow_store_namespaces;
 mod workflow_stores;

@@ -1,64 +1,25 @@
 //! Workflows in several PostgreSQL databases: reaching their holders, and the refusal of wrong addresses.
 
+pub(crate) mod shop;
+
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use outrigger_tests::{
     Folder, Node, Start,
     cluster::{Member, SECRET},
     eventually, http,
-    servers::{Postgres, Process},
+    servers::Postgres,
     tools,
-    wait::SOON,
 };
-use serde_json::{Value, json};
-use std::{
-    ops::Range,
-    process::{Command, Output},
+use serde_json::json;
+use shop::{
+    FILE, complete_orders, component, reaches, refusal, reload, shop, start_orders, stores,
+    stores_command, worker,
 };
+use std::process::{Command, Output};
 
-const FILE: &str = "workflows.yaml";
 const HOLDS: &str = "this runtime holds a store";
 const LETS_GO: &str = "this runtime lets go of a store";
-
-fn component(stores: &[(&str, &str)]) -> String {
-    let entry =
-        |(name, url): &(&str, &str)| json!({"name": format!("stores.{name}"), "value": url});
-    let entries = Vec::from_iter(stores.iter().map(entry));
-    let spec = json!({"type": "workflow.outrigger", "version": "v1", "metadata": entries});
-    format!(
-        "apiVersion: dapr.io/v1alpha1\nkind: Component\nmetadata: {{name: workflows}}\nspec: {spec}\n"
-    )
-}
-
-fn shop(stores: &[(&str, &str)]) -> Start {
-    Start::sidecar("shop").resource(FILE, &component(stores))
-}
-
-fn reload(node: &Node, stores: &[(&str, &str)]) -> Result<()> {
-    node.home.write(&format!("resources/{FILE}"), &component(stores)).map(drop)
-}
-
-fn stores_command(node: &Node, line: &str) -> Result<()> {
-    let mut command = Command::new(tools::binary()?);
-    command.args(["workflow", "stores"]).args(line.split(' '));
-    let output = command.args(["--dapr-http-port", &node.ports.http.to_string()]).output()?;
-    ensure!(output.status.success(), "{line}: {output:?}\n{}", node.log());
-    Ok(())
-}
-
-/// The stores of `shop`, as `node` sees them.
-fn stores(node: &Node) -> Option<Vec<Value>> {
-    let response = node.get("/v1.0-alpha1/workflow-stores?appID=shop").ok()?;
-    response.json()["stores"].as_array().cloned()
-}
-
-/// Waits until `node` reaches `count` stores that have been added.
-fn reaches(node: &Node, count: usize) {
-    let works = |store: &&Value| store["state"] == "active" && store["failure"].is_null();
-    eventually("stores that work", || {
-        (stores(node)?.iter().filter(works).count() == count).then_some(())
-    });
-}
 
 fn backlog(node: &Node) -> Option<u64> {
     http::send(node.ports.metrics, "GET", "/scale/shop", &[], b"").ok()?.json()["backlog"].as_u64()
@@ -70,54 +31,12 @@ fn held(node: &Node) -> usize {
     log.matches(HOLDS).count() - log.matches(LETS_GO).count()
 }
 
-fn worker(node: &Node) -> Result<(Process, Folder)> {
-    let mut command = Command::new("env");
-    command.arg(format!("PYTHONPATH={}", tools::root().join("clients/python").display()));
-    command.arg(format!("DAPR_HTTP_PORT={}", node.ports.http));
-    command.arg(tools::python()?).arg("-B").arg(tools::root().join("tests/apps/python/family.py"));
-    let folder = Folder::new("worker")?;
-    Ok((Process::spawn(&command, folder.path())?, folder))
-}
-
-fn start_orders(node: &Node, numbers: Range<u32>) {
-    for number in numbers {
-        let path = format!("/v1.0/workflows/dapr/order/start?instanceID=order-{number}");
-        // A read fails if its store is handed over at that moment.
-        eventually("a start", || {
-            node.post(&path, &json!(number)).ok().filter(|response| response.status == 202)
-        });
-    }
-}
-
-fn complete_orders(node: &Node, numbers: Range<u32>) {
-    for number in numbers.clone() {
-        let path = format!("/v1.0/workflows/dapr/order-{number}/raiseEvent/approved");
-        eventually("an event", || {
-            node.post(&path, &json!(100)).ok().filter(|response| response.status == 202)
-        });
-    }
-    for number in numbers {
-        let instance = eventually(&format!("the end of order-{number}"), || {
-            let instance = node.get(&format!("/v1.0/workflows/dapr/order-{number}")).ok()?.json();
-            (instance["runtimeStatus"] == "COMPLETED").then_some(instance)
-        });
-        assert_eq!(instance["properties"]["dapr.workflow.output"], (2 * number + 200).to_string());
-    }
-}
-
 fn plan(stores: &[(&str, &str)], data: &Folder) -> Result<Output> {
     let folder = Folder::new("plan")?;
     let file = folder.write(FILE, &component(stores))?;
     let mut command = Command::new(tools::binary()?);
     command.env_clear().env("HOME", folder.path()).args(["check", "--plan", "--app-id", "shop"]);
     Ok(command.arg("--resources-path").arg(file).arg("--data-dir").arg(data.path()).output()?)
-}
-
-/// The output of a start that fails.
-fn refusal(start: Start) -> Result<String> {
-    let mut node = start.launch()?;
-    ensure!(!node.wait(SOON)?.success());
-    Ok(node.log())
 }
 
 #[test]

@@ -47,9 +47,16 @@ impl Postgres {
     /// # Errors
     /// When it cannot be started.
     pub fn start() -> Result<Self> {
+        let mut server = Self::create()?;
+        server.restart()?;
+        Ok(server)
+    }
+
+    /// A server that has not been started yet.
+    fn create() -> Result<Self> {
         let folder = Folder::new("postgres")?;
         let data = folder.join("data");
-        run(Command::new("install").args(["-d", "-m", "700"]).args(owner()).arg(&data))?;
+        make_folder(&data)?;
         let data = data.to_string_lossy().into_owned();
         run(&mut program("initdb", &["-D", &data, "-U", "postgres", "-A", "trust", "--no-sync"])?)?;
         std::fs::write(folder.join("data/pg_hba.conf"), ACCESS)?;
@@ -60,9 +67,64 @@ impl Postgres {
         make.args(["/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]);
         make.args(["-addext", "basicConstraints=critical,CA:FALSE"]);
         run(make.args(["-keyout", &key, "-out", &certificate]))?;
-        let mut server = Self { port: ports::free(), folder, process: None, flushes: false };
+        Ok(Self::in_folder(folder))
+    }
+
+    fn in_folder(folder: Folder) -> Self {
+        Self { port: ports::free(), folder, process: None, flushes: false }
+    }
+
+    /// A server with continuous archiving and a base backup, for [`Postgres::recover_to`].
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn archiving() -> Result<Self> {
+        let mut server = Self::create()?;
+        let archive = server.folder.join("archive");
+        make_folder(&archive)?;
+        let archive = archive.display();
+        let settings = format!(
+            "archive_mode = on\narchive_command = 'cp %p {archive}/%f'\nrestore_command = 'cp {archive}/%f %p'\n"
+        );
+        server.folder.write("data/postgresql.auto.conf", &settings)?;
         server.restart()?;
+        server.base_backup(&server.folder.join("base"), &[])?;
         Ok(server)
+    }
+
+    /// Replaces the data with the base backup, and replays the archive up to `time`, which has passed. It works once.
+    ///
+    /// # Errors
+    /// When the server is not [`Postgres::archiving`], or does not start again.
+    pub fn recover_to(&mut self, time: &str) -> Result<()> {
+        // A recovery fails unless the archive has a commit after its target.
+        self.sql("postgres", "create table after_the_target ()")?;
+        let last = self.sql("postgres", "select pg_walfile_name(pg_switch_wal())")?;
+        let is_archived = format!("select last_archived_wal >= '{last}' from pg_stat_archiver");
+        self.until_true("the archive", &is_archived);
+        self.kill();
+
+        std::fs::rename(self.folder.join("data"), self.folder.join("lost"))?;
+        std::fs::rename(self.folder.join("base"), self.folder.join("data"))?;
+        let settings = std::fs::read_to_string(self.folder.join("data/postgresql.auto.conf"))?;
+        let target = format!("recovery_target_time = '{time}'\nrecovery_target_action = promote\n");
+        self.folder.write("data/postgresql.auto.conf", &(settings + &target))?;
+        self.folder.write("data/recovery.signal", "")?;
+        self.restart()?;
+        self.until_true("the end of the recovery", "select not pg_is_in_recovery()");
+        Ok(())
+    }
+
+    fn until_true(&self, what: &str, query: &str) {
+        wait::eventually(what, || self.sql("postgres", query).ok().filter(|answer| answer == "t"));
+    }
+
+    /// Copies the data into the new folder `target`, with these `flags` of `pg_basebackup`.
+    fn base_backup(&self, target: &Path, flags: &[&str]) -> Result<()> {
+        make_folder(target)?;
+        let from = format!("host=127.0.0.1 port={} user=postgres sslmode=disable", self.port);
+        let mut backup = program("pg_basebackup", &["-d", &from, "-c", "fast", "--no-sync"])?;
+        run(backup.args(flags).arg("-D").arg(target))
     }
 
     /// A server whose commits wait for the disk, for benchmarks.
@@ -83,12 +145,8 @@ impl Postgres {
     /// When it cannot be started.
     pub fn standby(&self) -> Result<Self> {
         let folder = Folder::new("postgres-standby")?;
-        let data = folder.join("data");
-        run(Command::new("install").args(["-d", "-m", "700"]).args(owner()).arg(&data))?;
-        let from = format!("host=127.0.0.1 port={} user=postgres sslmode=disable", self.port);
-        run(program("pg_basebackup", &["-d", &from, "-R", "-c", "fast", "--no-sync", "-D"])?
-            .arg(&data))?;
-        let mut server = Self { port: ports::free(), folder, process: None, flushes: false };
+        self.base_backup(&folder.join("data"), &["-R"])?;
+        let mut server = Self::in_folder(folder);
         server.restart()?;
         Ok(server)
     }
@@ -230,6 +288,11 @@ fn as_owner(program: &str) -> Command {
     command.args(["--reuid=postgres", "--regid=postgres", "--init-groups", program]);
     command.current_dir(Path::new("/"));
     command
+}
+
+/// Makes a folder that belongs to the server's user.
+fn make_folder(path: &Path) -> Result<()> {
+    run(Command::new("install").args(["-d", "-m", "700"]).args(owner()).arg(path))
 }
 
 fn owner() -> &'static [&'static str] {

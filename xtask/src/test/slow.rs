@@ -88,6 +88,12 @@ const SLOW_CONNECTORS: &[&str] = &[
     // `workflow_stores`, and the simulation of workflow stores. The limit on a pause takes the release build.
     "workflow_store_moves::moves_under_load_pause_briefly_and_repeat_nothing",
     "workflow_store_moves::moves_under_load_outlast_kills_and_a_failover",
+    // `a_store_outlasts_its_server_and_its_holders`, and `restores`.
+    "workflow_store_backups::instances_in_stores_go_on_after_a_restore_of_the_main_store",
+    "workflow_store_backups::stores_that_are_recovered_to_one_time_agree",
+    // `wrong_addresses_are_refused_while_another_runtime_holds_the_stores`, and `it::namespaces`.
+    "workflow_store_namespaces::equal_ids_stay_apart_and_a_purge_leaves_no_row_in_its_namespace",
+    "workflow_store_namespaces::the_database_of_another_namespace_is_refused",
 ];
 
 const SLOW_END_TO_END: &[&str] = &[
