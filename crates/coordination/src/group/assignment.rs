@@ -14,7 +14,7 @@
 //! part must lead to the same plan**: a member that plans in between computes the rest of it, not another one. A
 //! property test checks that.
 
-use super::score::Scorer;
+use super::score::{Scorer, winner};
 use std::cmp::Reverse;
 
 /// A member that slots can be given to.
@@ -63,7 +63,7 @@ pub(super) fn plan(candidates: &[Candidate], pieces: &[Piece]) -> Vec<usize> {
         shares.iter().zip(&owned).map(|(share, owned)| share.saturating_sub(*owned)).collect();
     let mut choose = |slot: u32| {
         let open = (0..candidates.len()).filter(|&member| room[member] > 0);
-        let best = open.min_by_key(|&member| (candidates[member].scorer.of(slot), member));
+        let best = winner(open.map(|member| (member, candidates[member].scorer)), slot);
         // The shares add up to the number of pieces, so some candidate always has room.
         let best = best.unwrap_or_default();
         room[best] = room[best].saturating_sub(1);

@@ -31,13 +31,35 @@ impl Scorer {
     /// The member's score for `slot`; lower is better.
     pub(super) fn of(self, slot: u32) -> u64 {
         // Fits: a logarithm has 38 bits.
-        (minus_log2(mix(self.seed ^ u64::from(slot))) << 24) / u64::from(self.capacity)
+        (minus_log2(self.hash(slot)) << 24) / u64::from(self.capacity)
+    }
+
+    fn hash(self, slot: u32) -> u64 {
+        mix(self.seed ^ u64::from(slot))
     }
 
     /// A number that identifies the member in this group, to break ties.
     pub(super) fn tie_breaker(self) -> u64 {
         self.seed
     }
+}
+
+/// The first of `members` that has the lowest score for `slot`.
+pub(super) fn winner<T>(members: impl IntoIterator<Item = (T, Scorer)>, slot: u32) -> Option<T> {
+    let mut members = members.into_iter();
+    let (mut winner, mut best) = members.next()?;
+    let mut best_hash = best.hash(slot);
+    for (member, scorer) in members {
+        // Only a greater hash or a greater capacity gives a lower score. So few of many members need their logarithm.
+        let hash = scorer.hash(slot);
+        let may_win = hash > best_hash || scorer.capacity > best.capacity;
+        if may_win && scorer.of(slot) < best.of(slot) {
+            winner = member;
+            best = scorer;
+            best_hash = hash;
+        }
+    }
+    Some(winner)
 }
 
 /// Mixes all bits (the finaliser of `SplitMix64`).
@@ -88,7 +110,7 @@ const fn table() -> [u64; SEGMENTS + 1] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Scorer, minus_log2};
+    use super::{Scorer, minus_log2, winner};
 
     #[test]
     fn integer_logarithm_is_accurate() {
@@ -106,6 +128,16 @@ mod tests {
         let scorer = Scorer::new("orders", "worker-1", 3);
         let known = [23_207_131_399_673_173, 92_431_724_933_982_890, 51_143_110_051_583_317];
         assert_eq!([scorer.of(0), scorer.of(1), scorer.of(1_023)], known);
+    }
+
+    #[test]
+    fn the_winner_has_the_lowest_score() {
+        let scorer = |number: u32| Scorer::new("g", &format!("m{number}"), 1 + number % 3);
+        let members = Vec::from_iter((0..50).map(scorer));
+        for slot in 0..1_024 {
+            let lowest = (0..members.len()).min_by_key(|&member| members[member].of(slot));
+            assert_eq!(winner(members.iter().copied().enumerate(), slot), lowest);
+        }
     }
 
     #[test]
