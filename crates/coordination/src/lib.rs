@@ -45,8 +45,8 @@ mod session;
 pub use fence::Fence;
 pub use group::{
     Assignment, CAPACITY_MAX, DRAIN_MAX, GroupError, GroupStatus, Groups, Joining,
-    MEMBER_BYTES_MAX, MEMBERS_MAX, MemberStatus, NAME_BYTES_MAX, Owned, Running, SLOTS_MAX,
-    STORE_SLOTS_MAX, SlotStatus, repair_group_times,
+    MEMBER_BYTES_MAX, MEMBERS_MAX, MemberStatus, Membership, NAME_BYTES_MAX, Owned, Running,
+    SLOTS_MAX, STORE_SLOTS_MAX, SlotStatus, repair_group_times,
 };
 pub use limits::{LimitName, SharedLimits};
 pub use lock::{

@@ -103,7 +103,7 @@ impl Slots {
     /// Is a member of the group until `stop`, and spawns `task` for each slot that it gets. A task is aborted when its
     /// slot is lost. One that ends while its slot is not draining is started again.
     ///
-    /// At `stop` all tasks are aborted, and the slots pass to the other members at once.
+    /// At `stop` all tasks are aborted, and the slots pass to the other members without waiting for a lease.
     pub async fn run<F>(&self, stop: impl Future<Output = ()>, task: impl Fn(Slot) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -117,6 +117,7 @@ impl Slots {
         }
 
         let mut joining = self.joining.clone();
+        let mut membership = self.groups.membership();
         let mut tasks = BTreeMap::<u32, Task>::new();
         let mut ends = FuturesUnordered::new();
         let mut is_failing = false;
@@ -134,7 +135,7 @@ impl Slots {
                     world.sleep(RETRY_DELAY).await;
                 }
                 let deadline = Deadline::after(world, wait / 2 + JOIN_TIMEOUT);
-                self.groups.join(&joining, wait, deadline).await
+                membership.join(&joining, wait, deadline).await
             };
 
             let stopped = async {

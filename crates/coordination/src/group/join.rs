@@ -7,6 +7,7 @@ use super::{
     Assignment, GroupError, Groups, MEMBERS_MAX,
     cleanup::{ROUTINE, WHEN_FULL},
     joining::Joining,
+    lookout::Lookout,
     reconcile::{Reconciler, SlotChanges},
     state::GroupState,
     tables::{GROUPS, MEMBERS, SLOTS},
@@ -15,9 +16,10 @@ use super::{
 use crate::SessionError;
 use futures_util::future::{try_join_all, try_join4};
 use outrigger_kernel::{BoxFuture, Deadline, Mono, Wall, within};
-use outrigger_keyspace::{StoreFault, TransactError, Tx, Watch};
+use outrigger_keyspace::{StoreFault, TransactError, Tx};
 use std::{
     collections::BTreeSet,
+    fmt,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -30,6 +32,40 @@ const REMIND_AFTER: Duration = Duration::from_millis(200);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The longest that a waiting member goes without reconciling.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// The calls of one member. They cost a large group far less than [`Groups::join`] does, but rely on other members to report the dead.
+/// So use it only in a group whose members are all waiting in a call at all times.
+pub struct Membership {
+    groups: Groups,
+    lookout: Option<Lookout>,
+}
+
+impl Membership {
+    /// As [`Groups::join`].
+    ///
+    /// # Errors
+    /// As [`Groups::join`].
+    pub fn join<'a>(
+        &'a mut self,
+        joining: &'a Joining,
+        wait: Duration,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Assignment, GroupError>> {
+        Box::pin(async move {
+            joining.check()?;
+            let Self { groups, lookout } = self;
+            let kept = lookout.take().filter(|kept| kept.group() == joining.group);
+            let kept = kept.unwrap_or_else(|| Lookout::for_membership(groups, &joining.group));
+            groups.join_with(lookout.insert(kept), joining, wait, deadline).await
+        })
+    }
+}
+
+impl fmt::Debug for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Membership({:?})", self.groups)
+    }
+}
 
 /// The result of a reconciliation.
 struct Reconciled {
@@ -77,13 +113,33 @@ impl Groups {
     ) -> BoxFuture<'a, Result<Assignment, GroupError>> {
         Box::pin(async move {
             joining.check()?;
+            let mut lookout = Lookout::for_call(self, &joining.group);
+            self.join_with(&mut lookout, joining, wait, deadline).await
+        })
+    }
+
+    /// Prepares the calls of one member.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        Membership { groups: self.clone(), lookout: None }
+    }
+
+    fn join_with<'a>(
+        &'a self,
+        lookout: &'a mut Lookout,
+        joining: &'a Joining,
+        wait: Duration,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Assignment, GroupError>> {
+        Box::pin(async move {
             let busy = !joining.running.is_empty();
             let retrying = async {
                 let world = self.space.world();
                 let mut session = joining.session.clone();
                 let mut wait = wait;
                 loop {
-                    let result = self.join_as(joining, session.as_deref(), wait, deadline).await;
+                    let result =
+                        self.join_as(lookout, joining, session.as_deref(), wait, deadline).await;
                     if deadline.expired(world.mono()) {
                         return result;
                     }
@@ -127,6 +183,7 @@ impl Groups {
     /// [`Groups::join`] as the member of `session`, without regard to the local lease.
     async fn join_as(
         &self,
+        lookout: &mut Lookout,
         joining: &Joining,
         session: Option<&str>,
         wait: Duration,
@@ -134,13 +191,6 @@ impl Groups {
     ) -> Result<Assignment, GroupError> {
         let world = &**self.space.world();
         let until = deadline.earliest(Deadline::after(world, wait.min(joining.lifetime / 2)));
-        // Watch before the first read, so that no change is missed.
-        let key = (self.store(), joining.group.clone());
-        let [group, slots] =
-            [GROUPS.range(&key), SLOTS.range(&key)].map(|range| self.space.watch(range));
-        let mut changes = [group, slots, self.sessions.suspicions()];
-        // Held until the response, so that members that wait at the same time share their reads.
-        let _read = self.last_reads.of(&joining.group);
 
         // A view that was read after this time is fresh enough.
         let mut since = world.mono();
@@ -149,7 +199,7 @@ impl Groups {
 
         let mut reminded = false;
         loop {
-            let reconciling = self.reconcile(joining, &session, &mut since, deadline);
+            let reconciling = self.reconcile(lookout, joining, &session, &mut since, deadline);
             let Reconciled { assignment, next, changed } =
                 match Box::pin(self.sessions.renewed_during(&session, reconciling, deadline)).await
                 {
@@ -172,9 +222,10 @@ impl Groups {
             let pause = pause.clamp(Duration::from_millis(1), longest);
             reminded = to_drain;
             let pause = until.earliest(Deadline::after(world, pause));
-            let _changed = within(world, pause, Watch::any(&mut changes)).await;
+            let has_changed = within(world, pause, lookout.changed()).await.is_ok();
             since = world.mono();
-            world.sleep(DEBOUNCE.min(until.remaining(since))).await;
+            let debounce = if has_changed { lookout.debounce() } else { DEBOUNCE };
+            world.sleep(debounce.min(until.remaining(since))).await;
         }
     }
 
@@ -314,6 +365,7 @@ impl Groups {
     /// Commits the member's slot changes until there are none left.
     async fn reconcile(
         &self,
+        lookout: &mut Lookout,
         joining: &Joining,
         session: &str,
         since: &mut Mono,
@@ -321,7 +373,7 @@ impl Groups {
     ) -> Result<Reconciled, GroupError> {
         let mut changed = false;
         loop {
-            let view = self.view(&joining.group, *since, deadline).await?;
+            let view = lookout.view(session, *since, deadline).await?;
             let state = &view.state;
             let me = state.member(session).ok_or(GroupError::SessionGone)?;
             self.sessions.confirm(session, view.sent_at);
@@ -331,7 +383,8 @@ impl Groups {
             if changes.is_empty() {
                 let mut assignment = reconciler.assignment();
                 assignment.drain.retain(|owned| !joining.draining.contains(&owned.slot));
-                return Ok(Reconciled { assignment, next: reconciler.next(), changed });
+                let next = lookout.rests_until().or_else(|| reconciler.next());
+                return Ok(Reconciled { assignment, next, changed });
             }
 
             changed |= self.commit_changes(&joining.group, state, me, &changes, deadline).await?;

@@ -15,6 +15,7 @@
 //! | `assignment.rs`, `score.rs` | which member should own which slot: pure, the same for all members |
 //! | `ranges.rs` | the hash ranges of slots; split and merge: pure |
 //! | `state.rs`, `view.rs` | a snapshot of a group; one read shared by the members of a process |
+//! | `lookout.rs` | how a member learns of changes, and when it need not read |
 //! | `leave.rs` | [`Groups::release`], [`Groups::leave`], [`Groups::resize`] |
 //! | `status.rs` | [`Groups::status`], [`Groups::observe`], and the check of a fence |
 //! | `tables.rs` | keys and stored records |
@@ -35,6 +36,7 @@ mod error;
 mod join;
 mod joining;
 mod leave;
+mod lookout;
 mod ranges;
 mod reconcile;
 mod rewind;
@@ -47,6 +49,7 @@ mod tests;
 mod view;
 
 pub use error::GroupError;
+pub use join::Membership;
 pub use joining::Joining;
 pub use rewind::repair_group_times;
 pub use status::{GroupStatus, MemberStatus, SlotStatus};

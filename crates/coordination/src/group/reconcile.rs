@@ -63,8 +63,7 @@ impl<'a> Reconciler<'a> {
             }
         }
 
-        // Only the first member deletes the rows of dead members.
-        if self.me == 0 {
+        if self.state.is_monitor(self.me) {
             changes.gone.clone_from(&self.state.gone);
         }
         changes

@@ -6,10 +6,15 @@ use super::{
     ranges::Extent,
     tables::{GROUPS, MEMBERS, MemberRow, SLOTS, SlotRow},
 };
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::try_join;
 use outrigger_kernel::{Deadline, Wall};
 use outrigger_keyspace::{Direction, Page, TransactError, Tx};
 use std::{collections::BTreeMap, ops::Range};
+
+/// A group with more members than this is large.
+const SMALL_GROUP_MAX: usize = 16;
+/// How many monitors a large group has. The others rely on them, and one may renew its session and yet be unable to read.
+pub(super) const MONITORS: usize = 3;
 
 /// A member with a live session.
 #[derive(Clone, Debug)]
@@ -98,12 +103,15 @@ impl GroupState {
     }
 
     async fn read_members(&mut self, groups: &Groups, tx: &Tx, page: Page) -> Result<(), Refused> {
-        let read = page.entries.into_iter().map(|entry| async move {
+        let mut rows = Vec::with_capacity(page.entries.len());
+        for entry in page.entries {
             let (_, _, name) = MEMBERS.decode_key(&entry.key)?;
-            let row = MEMBERS.decode(entry.value.bytes)?;
-            Ok::<_, Refused>((groups.session_ends(tx, &row.session).await?, name, row))
-        });
-        for (ends_at, name, row) in try_join_all(read).await? {
+            rows.push((name, MEMBERS.decode(entry.value.bytes)?));
+        }
+
+        let sessions = Vec::from_iter(rows.iter().map(|(_, row)| row.session.as_str()));
+        let ends = groups.sessions.ends_of(tx, &sessions).await?;
+        for ((name, row), ends_at) in rows.into_iter().zip(ends) {
             match ends_at {
                 Some(ends_at) => self.members.push(Member { name, row, ends_at }),
                 None => self.gone.push(name),
@@ -146,6 +154,15 @@ impl GroupState {
     /// The index of the member with `session`.
     pub(super) fn member(&self, session: &str) -> Option<usize> {
         self.members.iter().position(|member| member.row.session == session)
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.members.len() > SMALL_GROUP_MAX
+    }
+
+    /// Whether the member at this index is one of those that delete the rows of dead members.
+    pub(super) fn is_monitor(&self, member: usize) -> bool {
+        member == 0 || self.is_large() && member < MONITORS
     }
 
     /// The units of assignment, as ranges of positions: single slots, or slots that are being merged.

@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod many;
+mod rest;
 
 use super::{Assignment, GroupError, GroupStatus, Groups, Running, joining::Joining};
 use crate::Fence;

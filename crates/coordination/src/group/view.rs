@@ -32,6 +32,18 @@ pub(super) struct GroupView {
     pub(super) entered: AtomicUsize,
 }
 
+impl GroupView {
+    /// Whether every slot is where it belongs, so that nothing changes until a member comes or goes.
+    pub(super) fn is_at_rest(&self) -> bool {
+        let state = &self.state;
+        let is_in_place = |(span, planned): (&Range<usize>, &usize)| {
+            let slot = &state.slots[span.start];
+            span.len() == 1 && slot.owner == Some(*planned) && slot.drains_until().is_none()
+        };
+        self.spans.iter().zip(&self.plan).all(is_in_place)
+    }
+}
+
 /// The last read of one group.
 #[derive(Default)]
 pub(super) struct LastRead {

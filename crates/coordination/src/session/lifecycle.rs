@@ -8,7 +8,7 @@ use super::{
 };
 use futures_util::future::{abortable, join, pending};
 use outrigger_kernel::{BoxFuture, Deadline, Wall, whole_millis, within};
-use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Watch};
+use outrigger_keyspace::{ReadError, Space, StoreFault, TransactError, Tx, Value, Watch};
 use std::time::Duration;
 
 /// How long a transaction is retried after conflicts, unless the caller's deadline is earlier.
@@ -223,6 +223,23 @@ impl Sessions {
         Ok(self.row(tx, id).await?.map(|(_, alive)| alive))
     }
 
+    /// When each of `ids` expires unless it is renewed; `None` if it has ended. It is one read, on which the commit depends.
+    pub(crate) async fn ends_of(
+        &self,
+        tx: &Tx,
+        ids: &[&str],
+    ) -> Result<Vec<Option<Wall>>, ReadError> {
+        let mut key = (self.store(), String::new());
+        let keys = Vec::from_iter(ids.iter().map(|id| {
+            (*id).clone_into(&mut key.1);
+            SESSIONS.key(&key)
+        }));
+        let now = self.space.now();
+        let values = tx.snapshot().get_many(&keys).await?;
+        keys.into_iter().for_each(|key| tx.depend_on(key));
+        Ok(values.into_iter().map(|value| end_of(&value?, now)).collect())
+    }
+
     /// Whether the session is alive at the start of a transaction. Unlike [`Sessions::read`], neither a renewal nor its end
     /// is a conflict, so the transaction may take longer than the time between two renewals.
     ///
@@ -230,7 +247,7 @@ impl Sessions {
     /// When the store cannot be read.
     pub async fn peek(&self, tx: &Tx, id: &str) -> Result<bool, ReadError> {
         let stored = tx.peek_raw(&SESSIONS.key(&(self.store(), id.to_owned()))).await?;
-        Ok(stored.is_some_and(|value| value.expires_at.is_some_and(|at| at > self.space.now())))
+        Ok(stored.is_some_and(|value| end_of(&value, self.space.now()).is_some()))
     }
 
     /// A watch that fires at every change of the session: its renewals and its end. An expiry fires only with the next
@@ -252,8 +269,7 @@ impl Sessions {
         let stored = tx.get(&SESSIONS, &(self.store(), id.to_owned())).await?;
         Ok(stored.and_then(|(row, value)| {
             let token = if row.token == 0 { value.revision } else { row.token };
-            // Expired rows may be visible until the next commit.
-            let expires_at = value.expires_at.filter(|at| *at > now)?;
+            let expires_at = end_of(&value, now)?;
             Some((row, Alive { token, expires_at }))
         }))
     }
@@ -287,6 +303,11 @@ impl Sessions {
         let (output, ()) = join(work, renewing).await;
         output
     }
+}
+
+/// When a stored session expires; `None` if it has. Expired rows may be visible until the next commit.
+fn end_of(stored: &Value, now: Wall) -> Option<Wall> {
+    stored.expires_at.filter(|at| *at > now)
 }
 
 /// Runs one transaction on sessions. Returns its result and revision.
