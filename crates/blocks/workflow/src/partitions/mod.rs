@@ -54,17 +54,18 @@ pub(crate) use split::Conditional;
 pub use tables::STORE_HOLDERS;
 pub(crate) use tables::{OWNERS, Owner, Unchanged};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use outrigger_kernel::StorageName;
 use outrigger_work::{Slot, Slots};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// The lock stores that have the groups of relays and of movers.
+/// The lock store that has the groups of relays.
 const RELAYS: &str = "workflow-relays";
-const MOVERS: &str = "workflow-movers";
 /// Among how many processes the relays of an app are shared.
 const RELAY_SLOTS: u32 = 64;
+/// The slot whose owner also moves the partitions.
+const MOVER_SLOT: u32 = 0;
 
 impl Directory {
     /// Takes part in delivering the parcels of `app` and in moving its partitions, from when it has a map until `stop`.
@@ -83,21 +84,19 @@ impl Directory {
             // The last number stands for the main store.
             let numbers = (slot.number..=PARTITIONS).step_by(RELAY_SLOTS as usize);
             let sources = Vec::from_iter(numbers.map(|number| Partition::new(&app, number)));
-            async move {
-                let relays = join_all(sources.iter().map(|source| relay::run(&directory, source)));
-                slot.draining.run_until_cancelled(relays).await;
-            }
-        };
-        let mover = |slot: Slot| {
-            let directory = Arc::clone(&self);
             let app = app.clone();
             async move {
-                slot.draining.run_until_cancelled(mover::run(&directory, &app)).await;
+                let relays = join_all(sources.iter().map(|source| relay::run(&directory, source)));
+                let mover = async {
+                    if slot.number == MOVER_SLOT {
+                        Box::pin(mover::run(&directory, &app)).await;
+                    }
+                };
+                slot.draining.run_until_cancelled(join(relays, mover)).await;
             }
         };
 
-        let relays = Slots::new(self.main(), RELAYS, &app, RELAY_SLOTS).with_lease(lease);
-        let movers = Slots::new(self.main(), MOVERS, &app, 1).with_lease(lease);
-        tokio::join!(biased; relays.run(stop.cancelled(), relay), movers.run(stop.cancelled(), mover));
+        let slots = Slots::new(self.main(), RELAYS, &app, RELAY_SLOTS).with_lease(lease);
+        slots.run(stop.cancelled(), relay).await;
     }
 }
