@@ -10,6 +10,7 @@ use super::{
     tables::{GUARDS, Guard},
 };
 use crate::{names::EngineName, transaction::transact};
+use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, StorageName, World, within};
 use outrigger_keyspace::{
     Level, ReadError, Snapshot, Space, StoreFault, TransactError, Tx, Value,
@@ -61,6 +62,8 @@ pub(super) struct SeenGuard {
     pub(super) revision: u64,
     /// The revision of the snapshot.
     seen_at: u64,
+    /// Its stored form, if that has been verified.
+    verified: Option<Bytes>,
 }
 
 /// A reading of all maps.
@@ -236,6 +239,7 @@ impl Directory {
                 map: Arc::new(row.value.map),
                 revision: row.revision,
                 seen_at: revision,
+                verified: None,
             };
             self.note_guard(&row.key.0, MAIN, guard);
         }
@@ -296,16 +300,27 @@ impl Directory {
         snapshot: &dyn Snapshot,
         stored: Option<Value>,
     ) -> Result<Arc<Map>, ReadError> {
-        let name = map.store(number).map_or("", |store| &store.name);
         let revision = stored.as_ref().map_or(0, |stored| stored.revision);
-        let found = stored.map(|stored| guard::decode(stored.bytes)).transpose();
-        let found = found.map_err(|error| ReadError::Damaged(error.to_string()))?;
-        let guard = guard::verify(found, map, name).map_err(|why| failure_of(name, why))?;
+        let bytes = stored.map(|stored| stored.bytes);
+        // Every snapshot reads the guard, and it seldom changes.
+        let known = self.seen_guard(app, number).filter(|known| {
+            let is_same_store =
+                known.map.id == map.id && known.map.name_of(number) == map.name_of(number);
+            is_same_store && known.verified.is_some() && known.verified == bytes
+        });
+        let (found, verified) = match known {
+            Some(known) => (known.map, known.verified),
+            // The copy lets go of the response that the bytes are a part of.
+            None => {
+                let copy = bytes.as_deref().map(Bytes::copy_from_slice);
+                (verified_map(bytes, map, number)?, copy)
+            }
+        };
 
-        let map = Arc::new(guard.map);
-        let seen = SeenGuard { map: Arc::clone(&map), revision, seen_at: snapshot.revision() };
+        let seen_at = snapshot.revision();
+        let seen = SeenGuard { map: Arc::clone(&found), revision, seen_at, verified };
         self.note_guard(app, number, seen);
-        Ok(map)
+        Ok(found)
     }
 
     /// The store of `app` with this name.
@@ -410,6 +425,15 @@ impl Directory {
         }
         Ok(())
     }
+}
+
+/// The map of the guard `stored`, which must be that of the store `number` of `map`.
+fn verified_map(stored: Option<Bytes>, map: &Map, number: u32) -> Result<Arc<Map>, ReadError> {
+    let name = map.name_of(number);
+    let found = stored.map(guard::decode).transpose();
+    let found = found.map_err(|error| ReadError::Damaged(error.to_string()))?;
+    let guard = guard::verify(found, map, name).map_err(|why| failure_of(name, why))?;
+    Ok(Arc::new(guard.map))
 }
 
 async fn follow_maps(directory: Weak<Directory>, main: Space) {

@@ -136,7 +136,7 @@ pub(super) async fn spread(
     map: &Map,
     number: u32,
 ) -> Result<Map, WrongStore> {
-    let name = map.store(number).map_or("", |store| &store.name);
+    let name = map.name_of(number);
     let key = &(app.clone(),);
     let body = |tx: Tx| async move {
         let found = tx.get_raw(&GUARDS.key(key)).await?.map(|stored| decode(stored.bytes));

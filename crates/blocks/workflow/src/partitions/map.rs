@@ -99,6 +99,11 @@ impl Map {
         self.stores.iter().find(|store| store.number == number)
     }
 
+    /// The name of the store `number`; empty for the main store.
+    pub(super) fn name_of(&self, number: u32) -> &str {
+        self.store(number).map_or("", |store| &store.name)
+    }
+
     pub(super) fn store_named(&self, name: &str) -> Option<&Store> {
         self.stores.iter().find(|store| store.name == name)
     }
@@ -114,8 +119,8 @@ impl Map {
 
     /// Whether `store`, with this map as its guard, takes the reads and commits of `partition`.
     pub(super) fn serves(&self, store: u32, partition: u32) -> bool {
-        let is_frozen = self.transfer_of(partition).is_some_and(|transfer| transfer.is_frozen);
-        self.store_of(partition) == store && (!is_frozen || Bug::SwitchWithoutFreeze.is_planted())
+        let is_frozen = || self.transfer_of(partition).is_some_and(|transfer| transfer.is_frozen);
+        self.store_of(partition) == store && (!is_frozen() || Bug::SwitchWithoutFreeze.is_planted())
     }
 
     /// The next version, as `change` makes it.

@@ -65,7 +65,7 @@ pub(super) struct Guarded {
 
 impl Guarded {
     fn serves(&self, partition: &Partition) -> bool {
-        self.app == partition.app && self.map.serves(self.store, partition.number)
+        self.map.serves(self.store, partition.number) && self.app == partition.app
     }
 }
 

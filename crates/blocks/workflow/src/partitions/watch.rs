@@ -6,6 +6,7 @@ use super::{
     map::MAIN,
     stored_form::{StoredForm, with_stored_stamps},
 };
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, StorageName};
 use outrigger_keyspace::{KeyRange, Watch, WatchSource};
 use std::{collections::BTreeSet, future::pending, sync::Arc};
@@ -93,7 +94,10 @@ impl WatchSource for RoutedWatch {
                     match &mut self.watches[..] {
                         [] => pending().await,
                         [only] => drop(only.changed().await),
-                        several => Watch::any(several).await,
+                        // The set has a waker of its own, so they are not all polled whenever the task wakes for another reason.
+                        several => {
+                            FuturesUnordered::from_iter([Watch::any(several)]).collect().await
+                        }
                     }
                 };
                 tokio::select! {
