@@ -34,7 +34,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let plan = plan(arguments)?;
     let only = plan.only.as_deref();
     if only == Some(MANY_STORES) {
-        let arguments = ["--ignored", "among_many_stores"].map(str::to_owned);
+        // The replay of a seed leaves out the planted bugs.
+        let tests = if plan.shown { "moves_among_many_stores" } else { "among_many_stores" };
+        let arguments = ["--ignored", tests].map(str::to_owned);
         return simulate(&plan, &["outrigger-sim", "--test", "invariants"], arguments.into_iter());
     }
     if OTHERS.iter().all(|(name, ..)| only != Some(name)) {

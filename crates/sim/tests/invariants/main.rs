@@ -59,3 +59,7 @@ mod workflows_end;
 #[path = "../../../blocks/workflow/src/tests/fake_worker.rs"]
 mod fake_worker;
 use outrigger_workflow::{TurnRequest, WORKER_CONCURRENCY, Work, Workflows};
+
+// A run spends much of its time in the allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -73,16 +73,21 @@ impl Stage {
     async fn disturb(self: Arc<Self>, node: Node, start: impl Fn(Arc<Process>)) {
         start(node.process());
         while self.goes_on(8 * SECOND).await {
-            let is_killed = self.below(2) == 0;
-            self.findings.count(if is_killed { "a kill" } else { "a pause" });
-            if is_killed {
-                node.kill()
-            } else {
-                node.pause()
-            }
-            self.goes_on(if is_killed { SECOND } else { 7 * SECOND }).await;
-            if is_killed { start(node.start()) } else { node.resume() }
+            self.disturb_once(&node, &start).await;
         }
+    }
+
+    /// Pauses or kills `node`, and lets it go on a little later.
+    async fn disturb_once(&self, node: &Node, start: impl Fn(Arc<Process>)) {
+        let is_killed = self.below(2) == 0;
+        self.findings.count(if is_killed { "a kill" } else { "a pause" });
+        if is_killed {
+            node.kill()
+        } else {
+            node.pause()
+        }
+        self.goes_on(if is_killed { SECOND } else { 7 * SECOND }).await;
+        if is_killed { start(node.start()) } else { node.resume() }
     }
 
     /// `engine` as `process` reaches it. `commit` makes the commits that arrive.
@@ -219,14 +224,18 @@ fn run_with<F: Future<Output = ()> + Send + 'static>(
     })
 }
 
-/// Expects that one of the first seeds finds `bug` for the reason `why`.
+/// Expects that one of the first seeds finds `bug` for the reason `why`, unless other seeds have been asked for.
 fn finds(run: fn(u64, &Findings, bool) -> Outcome, bug: Bug, why: &str) {
     if std::env::var_os("OUTRIGGER_SEEDS").is_none() {
-        PLANTED.set(Some(bug));
-        let is_found = (0..crate::seeds::SEEDS_TO_FIND).any(|seed| {
-            run(seed, &Findings::default(), false).verdict.is_err_and(|it| it.contains(why))
-        });
-        PLANTED.set(None);
-        assert!(is_found, "no seed finds {bug:?} as {why:?}");
+        always_finds(run, bug, why);
     }
+}
+
+fn always_finds(run: fn(u64, &Findings, bool) -> Outcome, bug: Bug, why: &str) {
+    PLANTED.set(Some(bug));
+    let is_found = (0..crate::seeds::SEEDS_TO_FIND).any(|seed| {
+        run(seed, &Findings::default(), false).verdict.is_err_and(|it| it.contains(why))
+    });
+    PLANTED.set(None);
+    assert!(is_found, "no seed finds {bug:?} as {why:?}");
 }

@@ -1,13 +1,14 @@
-//! Workflows while their stores are added and drained: none is lost, each comes to its result, no activity is applied twice, and no
-//! move keeps an instance from being read for long.
+//! Workflows while their stores are added and drained: none is lost, each comes to its result, no activity is applied twice, no
+//! move keeps an instance from being read for long, and all processes get partitions.
 
-use super::{Commit, MILLI, SECOND, Stage, at_once, finds, run_on};
+use super::{Commit, MILLI, SECOND, Stage, always_finds, at_once, finds, run_on};
 use crate::{
     cluster::{Findings, locked},
     fake_worker::{self, ActivityLog},
     seeds::{Outcome, Series},
 };
-use outrigger_kernel::{StorageName, World};
+use outrigger_coordination::Groups;
+use outrigger_kernel::{Deadline, StorageName, World};
 use outrigger_keyspace::{CommitError, KeySpace, Space, memory::Memory};
 use outrigger_sim::simulation::{Node, Process};
 use outrigger_work::planted::Bug;
@@ -33,8 +34,30 @@ const FORMS: [(&str, &str, usize); 5] = [
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long a workflow may take once the faults are over.
 const ENDED_WITHIN: Duration = Duration::from_secs(90);
-/// How many nodes are paused and killed.
-const DISTURBED: usize = 4;
+/// How many nodes run from the beginning. They also start the instances.
+const STARTERS: usize = 3;
+/// The longest time between two new instances.
+const ORDER_PAUSE: Duration = Duration::from_millis(600);
+
+/// The size of a run.
+#[derive(Clone, Copy)]
+struct Size {
+    processes: usize,
+    stores: usize,
+    /// How many processes may be paused or dead at once.
+    disturbed: usize,
+    /// In place of [`ORDER_PAUSE`] while most stores are added, which takes minutes if they are many.
+    order_pause_while_growing: Duration,
+}
+
+const SMALL: Size =
+    Size { processes: STARTERS, stores: 4, disturbed: 3, order_pause_while_growing: ORDER_PAUSE };
+const LARGE: Size = Size {
+    processes: 200,
+    stores: 64,
+    disturbed: 1,
+    order_pause_while_growing: Duration::from_secs(4),
+};
 
 #[test]
 fn workflows_outlast_moves() {
@@ -46,6 +69,14 @@ fn workflows_outlast_moves() {
 #[ignore = "each seed takes long: `cargo xtask sim --only many-stores` runs it"]
 fn workflows_outlast_moves_among_many_stores() {
     Series { name: "many-stores", seeds: 1, sometimes: &[], run: run_large }.hold();
+}
+
+#[test]
+#[ignore = "each seed takes long: `cargo xtask sim --only many-stores` runs it"]
+fn finds_planted_bugs_among_many_stores() {
+    for bug in [Bug::ApplyParcelsTwice, Bug::CommitWithoutGuard, Bug::SwitchWithoutFreeze] {
+        always_finds(run_large, bug, "wrong");
+    }
 }
 
 #[test]
@@ -64,27 +95,33 @@ fn finds_a_switch_without_a_freeze() {
 }
 
 fn run_small(seed: u64, findings: &Findings, with_lines: bool) -> Outcome {
-    run_on(seed, findings, with_lines, 3, |stage, nodes| play(stage, nodes, 4))
+    run_on(seed, findings, with_lines, SMALL.processes, |stage, nodes| play(stage, nodes, SMALL))
 }
 
 fn run_large(seed: u64, findings: &Findings, with_lines: bool) -> Outcome {
-    run_on(seed, findings, with_lines, 200, |stage, nodes| play(stage, nodes, 64))
+    run_on(seed, findings, with_lines, LARGE.processes, |stage, nodes| play(stage, nodes, LARGE))
 }
 
 struct Store {
     engine: Arc<Memory>,
     /// While it is set, all commits are refused.
     is_down: Arc<AtomicBool>,
+    last_writer: LastWriter,
 }
+
+/// The process that has last sent a commit to a store of workflows: it moves partitions, relays parcels or drives an instance.
+type LastWriter = Arc<Mutex<Option<Arc<Process>>>>;
 
 /// What all processes share.
 struct Shop {
     stage: Arc<Stage>,
     main: Store,
     stores: BTreeMap<String, Store>,
+    last_writer: LastWriter,
     activity_log: Arc<ActivityLog>,
     /// The numbers of the instances that no process has been seen to start yet.
     unstarted: Mutex<VecDeque<usize>>,
+    order_pause: Mutex<Duration>,
 }
 
 /// The stores as one process reaches them.
@@ -101,13 +138,17 @@ fn id_of(number: usize) -> String {
 }
 
 impl Store {
-    fn new(stage: &Stage) -> Self {
-        Self { engine: Memory::new(Arc::clone(&stage.judge) as _), is_down: Arc::default() }
+    fn new(stage: &Stage, last_writer: LastWriter) -> Self {
+        let engine = Memory::new(Arc::clone(&stage.judge) as _);
+        Self { engine, is_down: Arc::default(), last_writer }
     }
 
     fn space(&self, stage: &Arc<Stage>, process: &Arc<Process>) -> Space {
         let is_down = Arc::clone(&self.is_down);
+        let last_writer = Arc::clone(&self.last_writer);
+        let writer = Arc::clone(process);
         let commit: Commit = Arc::new(move |engine, transaction| {
+            *locked(&last_writer) = Some(Arc::clone(&writer));
             if is_down.load(Ordering::SeqCst) {
                 return Err(CommitError::Unavailable("an outage".to_owned()));
             }
@@ -127,6 +168,25 @@ impl Shop {
             .map(|(name, store)| (name.clone(), store.space(&self.stage, process)));
         workflows.reach_stores(Arc::new(Spaces(spaces.collect())));
         workflows
+    }
+
+    fn start(self: &Arc<Self>, nodes: &[Node], process: Arc<Process>) {
+        let name = process.node().name();
+        let starts_instances = nodes.iter().take(STARTERS).any(|node| node.name() == name);
+        let serving = Arc::clone(self).serve(Arc::clone(&process), starts_instances);
+        drop(process.spawn("serve", Box::pin(serving)));
+    }
+
+    /// Pauses and kills processes until the faults end. Of many, most are idle, so it takes those that have just written.
+    async fn disturb_writers(self: Arc<Self>, nodes: Arc<[Node]>) {
+        while self.stage.goes_on(8 * SECOND).await {
+            let writer = locked(&self.last_writer).take();
+            let Some(node) = writer.map(|writer| writer.node()) else { continue };
+            let is_judge = nodes.iter().all(|other| other.name() != node.name());
+            if !is_judge && node.is_up() && !node.is_paused() {
+                self.stage.disturb_once(&node, |process| self.start(&nodes, process)).await;
+            }
+        }
     }
 
     /// The work of a process: it has a worker, and starts the instances that are asked for.
@@ -151,7 +211,8 @@ impl Shop {
     /// Asks for new instances until the faults end, and returns their number.
     async fn keep_ordering(&self) -> usize {
         let mut count = 0;
-        while self.stage.goes_on(600 * MILLI).await {
+        let pause = || *locked(&self.order_pause);
+        while self.stage.goes_on(pause()).await {
             locked(&self.unstarted).push_back(count);
             count += 1;
         }
@@ -184,16 +245,16 @@ impl Shop {
         }
     }
 
-    /// Grows from the main store to one, then to all, and drains one of them.
-    async fn change_stores(&self, workflows: &Workflows) {
+    /// Grows from the main store to one store, and to all but one. Then the other processes start, the last store is added, and any is drained.
+    async fn change_stores(self: &Arc<Self>, workflows: &Workflows, nodes: &[Node], size: Size) {
         let names = Vec::from_iter(self.stores.keys().cloned());
-        for count in [1, names.len()] {
-            while workflows.add_stores(&names[..count]).await.is_err() {
-                self.stage.pause(SECOND).await;
-            }
-            self.until_settled(workflows).await;
-        }
+        self.grow_to(workflows, &names[..1]).await;
+        *locked(&self.order_pause) = size.order_pause_while_growing;
+        self.grow_to(workflows, &names[..names.len() - 1]).await;
+        *locked(&self.order_pause) = ORDER_PAUSE;
 
+        nodes.iter().skip(STARTERS).for_each(|node| self.start(nodes, node.process()));
+        self.grow_to(workflows, &names).await;
         let drained = &names[self.stage.below(names.len())];
         while let Err(outrigger_workflow::ChangeError::Store(_)) =
             workflows.drain_store(drained).await
@@ -204,9 +265,33 @@ impl Shop {
         self.stage.calm.cancel();
     }
 
+    async fn grow_to(&self, workflows: &Workflows, names: &[String]) {
+        while workflows.add_stores(names).await.is_err() {
+            self.stage.pause(SECOND).await;
+        }
+        self.until_settled(workflows).await;
+    }
+
     async fn until_settled(&self, workflows: &Workflows) {
         while !matches!(workflows.stores().await, Ok(Some(status)) if status.is_settled) {
             self.stage.pause(SECOND).await;
+        }
+    }
+
+    async fn until_all_have_partitions(&self, processes: usize) -> Result<(), String> {
+        let judge = &self.stage.judge;
+        let groups = Groups::new(self.main.space(&self.stage, judge), "workflow-partitions");
+        let deadline = Deadline::after(&**judge, ENDED_WITHIN);
+        loop {
+            let status = groups.status("shop", deadline).await.unwrap_or_default();
+            let owners = status.members.iter().filter(|member| member.slots > 0).count();
+            if owners == processes {
+                return Ok(());
+            }
+            if deadline.expired(judge.mono()) {
+                return Err(format!("{owners} of {processes} processes have partitions"));
+            }
+            judge.sleep(200 * MILLI).await;
         }
     }
 
@@ -265,14 +350,16 @@ async fn order(workflows: &Workflows, number: usize) -> Result<(), WorkflowError
     Ok(())
 }
 
-async fn play(stage: Arc<Stage>, nodes: Vec<Node>, stores: usize) {
-    let stores =
-        (0..stores).map(|number| (format!("store-{number}"), Store::new(&stage))).collect();
+async fn play(stage: Arc<Stage>, nodes: Vec<Node>, size: Size) {
+    let last_writer = LastWriter::default();
+    let store = |number| (format!("store-{number}"), Store::new(&stage, Arc::clone(&last_writer)));
     let shop = Arc::new(Shop {
-        main: Store::new(&stage),
-        stores,
+        main: Store::new(&stage, LastWriter::default()),
+        stores: (0..size.stores).map(store).collect(),
+        last_writer,
         activity_log: Arc::default(),
         unstarted: Mutex::default(),
+        order_pause: Mutex::new(ORDER_PAUSE),
         stage: Arc::clone(&stage),
     });
     shop.activity_log.duration_ms.store(50, Ordering::SeqCst);
@@ -280,17 +367,10 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>, stores: usize) {
     // The operator only asks: the relays and the mover are to run where the faults are.
     let operator = shop.workflows(&stage.judge);
     operator.close().await;
-    for (number, node) in nodes.into_iter().enumerate() {
-        let shop = Arc::clone(&shop);
-        let start = move |process: Arc<Process>| {
-            let serving = Arc::clone(&shop).serve(Arc::clone(&process), number < DISTURBED);
-            drop(process.spawn("serve", Box::pin(serving)));
-        };
-        if number < DISTURBED {
-            stage.spawn(Arc::clone(&stage).disturb(node, start));
-        } else {
-            start(node.process());
-        }
+    let nodes = Arc::<[Node]>::from(nodes);
+    nodes.iter().take(STARTERS).for_each(|node| shop.start(&nodes, node.process()));
+    for _ in 0..size.disturbed {
+        stage.spawn(Arc::clone(&shop).disturb_writers(Arc::clone(&nodes)));
     }
 
     // An outage is a pause too, so a run has the one or checks the other.
@@ -301,9 +381,12 @@ async fn play(stage: Arc<Stage>, nodes: Vec<Node>, stores: usize) {
             shop.watch_pauses(&operator).await;
         }
     };
-    let (count, (), ()) =
-        tokio::join!(biased; shop.keep_ordering(), shop.change_stores(&operator), troubling);
+    let changing = shop.change_stores(&operator, &nodes, size);
+    let (count, (), ()) = tokio::join!(biased; shop.keep_ordering(), changing, troubling);
     if let Err(why) = shop.conclude(&operator, count).await {
+        stage.findings.report(why);
+    }
+    if let Err(why) = shop.until_all_have_partitions(size.processes).await {
         stage.findings.report(why);
     }
 }
