@@ -7,10 +7,12 @@ use crate::workflow_stores::shop::{
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use outrigger_tests::{Folder, Node, eventually, orders::outrigger, servers::Postgres};
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 /// How many rallies are open at once, each at another stage.
 const AT_ONCE: u32 = 16;
+/// The manual allows the clocks of the servers to be a second apart.
+const SKEW: Duration = Duration::from_millis(800);
 /// How PostgreSQL reads a time.
 const TIME_FORMAT: &str = "%F %T%.6f+00";
 /// More instances than a test has.
@@ -39,10 +41,12 @@ fn listed(node: &Node, filter: &str) -> Result<BTreeSet<String>> {
     Ok(instances.iter().filter_map(|it| it["instanceID"].as_str()).map(str::to_owned).collect())
 }
 
-#[test]
-fn stores_that_are_recovered_to_one_time_agree() -> Result<()> {
-    let mut server_a = Postgres::archiving()?;
-    let mut server_b = Postgres::archiving()?;
+/// Recovers two stores to a time in the middle of a load. The clock of the second server is `skew` behind.
+fn recover(skew: Duration) -> Result<()> {
+    let mut server_a = Postgres::archiving(Duration::ZERO)?;
+    let mut server_b = Postgres::archiving(skew)?;
+    let clock_b: Timestamp = server_b.sql("postgres", "select now()")?.parse()?;
+    ensure!(clock_b + skew <= Timestamp::now(), "the clock is not behind");
     let (_, url_a) = server_a.database()?;
     let (_, url_b) = server_b.database()?;
     let data = Folder::new("stores")?;
@@ -54,8 +58,14 @@ fn stores_that_are_recovered_to_one_time_agree() -> Result<()> {
     let before = 2 * AT_ONCE;
     load(&node, 0..before)?;
     let time = Timestamp::now();
-    let started = before + AT_ONCE;
-    load(&node, before..started)?;
+    // The second server reaches that time later.
+    let mut kept_max = before;
+    while Timestamp::now() < time + skew {
+        load(&node, kept_max..kept_max + 1)?;
+        kept_max += 1;
+    }
+    let started = kept_max + AT_ONCE;
+    load(&node, kept_max..started)?;
     drop(first_worker);
     node.stop()?;
     let target = time.strftime(TIME_FORMAT).to_string();
@@ -66,7 +76,8 @@ fn stores_that_are_recovered_to_one_time_agree() -> Result<()> {
     let node = start()?;
     reaches(&node, 2);
     let kept = listed(&node, "name=rally")?;
-    assert_eq!(kept, (0..before).map(rally_id).collect());
+    assert!(kept.is_superset(&(0..before).map(rally_id).collect()), "{kept:?}");
+    assert!(kept.is_subset(&(0..kept_max).map(rally_id).collect()), "{kept:?}");
     ensure!(!listed(&node, "name=player&status=running")?.is_empty(), "no child was under way");
 
     // The new instances include those that the recovery has undone.
@@ -85,6 +96,16 @@ fn stores_that_are_recovered_to_one_time_agree() -> Result<()> {
     assert_eq!(listed(&node, "status=completed")?, &all | &children);
     node.assert_no_panic();
     Ok(())
+}
+
+#[test]
+fn stores_that_are_recovered_to_one_time_agree() -> Result<()> {
+    recover(Duration::ZERO)
+}
+
+#[test]
+fn recovered_stores_agree_although_their_clocks_differ() -> Result<()> {
+    recover(SKEW)
 }
 
 #[test]

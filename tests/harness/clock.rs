@@ -17,12 +17,7 @@ impl Clock {
     /// # Errors
     /// Without libfaketime.
     pub fn ahead(seconds: i64) -> Result<Self> {
-        let library =
-            PathBuf::from(format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketimeMT.so.1"));
-        if !library.exists() {
-            return Err(skip::missing("libfaketime"));
-        }
-        let clock = Self { library, folder: Folder::new("clock")? };
+        let clock = Self { library: library()?, folder: Folder::new("clock")? };
         clock.set(seconds)?;
         Ok(clock)
     }
@@ -52,4 +47,10 @@ impl Clock {
         ];
         switches.into_iter().fold(start, |start, name| start.environment(name, "1"))
     }
+}
+
+/// Where libfaketime is.
+pub(crate) fn library() -> Result<PathBuf> {
+    let library = PathBuf::from(format!("/usr/lib/{ARCH}-linux-gnu/faketime/libfaketimeMT.so.1"));
+    if library.exists() { Ok(library) } else { Err(skip::missing("libfaketime")) }
 }

@@ -3,7 +3,7 @@
 //! The user `postgres` needs no password; every other user does. The certificate is for the name `localhost` only.
 
 use super::Process;
-use crate::{Folder, ports, skip, tools, wait};
+use crate::{Folder, clock, ports, skip, tools, wait};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     net::TcpStream,
@@ -28,6 +28,8 @@ pub struct Postgres {
     process: Option<Process>,
     /// Whether a commit waits for the disk. Tests kill only processes, so they do without.
     flushes: bool,
+    /// How far its clock is behind.
+    lag: Duration,
     folder: Folder,
 }
 
@@ -71,15 +73,16 @@ impl Postgres {
     }
 
     fn in_folder(folder: Folder) -> Self {
-        Self { port: ports::free(), folder, process: None, flushes: false }
+        Self { port: ports::free(), folder, process: None, flushes: false, lag: Duration::ZERO }
     }
 
-    /// A server with continuous archiving and a base backup, for [`Postgres::recover_to`].
+    /// A server with continuous archiving and a base backup, for [`Postgres::recover_to`]. Its clock is `lag` behind.
     ///
     /// # Errors
     /// When it cannot be started.
-    pub fn archiving() -> Result<Self> {
+    pub fn archiving(lag: Duration) -> Result<Self> {
         let mut server = Self::create()?;
+        server.lag = lag;
         let archive = server.folder.join("archive");
         make_folder(&archive)?;
         let archive = archive.display();
@@ -186,7 +189,8 @@ impl Postgres {
     pub fn restart(&mut self) -> Result<()> {
         let data = self.folder.join("data");
         let port = self.port.to_string();
-        let mut command = program("postgres", &["-p", &port, "-c", "listen_addresses=127.0.0.1"])?;
+        let mut command = server_program(self.lag)?;
+        command.args(["-p", &port, "-c", "listen_addresses=127.0.0.1"]);
         command.args([
             "-c",
             "unix_socket_directories=",
@@ -276,6 +280,20 @@ fn folder() -> Result<PathBuf> {
 fn program(name: &str, arguments: &[&str]) -> Result<Command> {
     let mut command = as_owner(&folder()?.join(name).to_string_lossy());
     command.args(arguments);
+    Ok(command)
+}
+
+/// The server, with a wall clock that is `lag` behind.
+fn server_program(lag: Duration) -> Result<Command> {
+    if lag.is_zero() {
+        return program("postgres", &[]);
+    }
+    // libfaketime makes a semaphore, so it must be loaded after the change of user.
+    let mut command = as_owner("env");
+    command.arg(format!("LD_PRELOAD={}", clock::library()?.display()));
+    command.arg(format!("FAKETIME=-{}", lag.as_secs_f64()));
+    command.args(["FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]);
+    command.arg(folder()?.join("postgres"));
     Ok(command)
 }
 

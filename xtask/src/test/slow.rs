@@ -90,6 +90,7 @@ const SLOW_CONNECTORS: &[&str] = &[
     "workflow_store_moves::moves_under_load_outlast_kills_and_a_failover",
     // `a_store_outlasts_its_server_and_its_holders`, and `restores`.
     "workflow_store_backups::instances_in_stores_go_on_after_a_restore_of_the_main_store",
+    "workflow_store_backups::recovered_stores_agree_although_their_clocks_differ",
     "workflow_store_backups::stores_that_are_recovered_to_one_time_agree",
     // `wrong_addresses_are_refused_while_another_runtime_holds_the_stores`, and `it::namespaces`.
     "workflow_store_namespaces::equal_ids_stay_apart_and_a_purge_leaves_no_row_in_its_namespace",

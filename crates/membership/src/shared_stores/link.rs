@@ -109,12 +109,13 @@ impl KeySpace for Link {
         Watch::new(0, Box::new(LinkWatch { range, engines, watch }))
     }
 
+    /// The time of this store's server, by which a recovery to a point in time goes.
     fn now(&self) -> Wall {
-        self.dialler.board.main.now()
+        self.engine().now()
     }
 
     fn knows_time(&self) -> bool {
-        self.dialler.board.main.engine().knows_time()
+        self.engine().knows_time()
     }
 
     fn status(&self) -> Status {

@@ -94,7 +94,7 @@ impl SharedStores {
         self.apps.write().entry(app.clone()).or_default().databases.send_replace(databases);
     }
 
-    /// The store `name` of `app`, with the time of the main store. Every call returns a clone of one space.
+    /// The store `name` of `app`. Every call returns a clone of one space.
     #[must_use]
     pub fn store(&self, app: &StorageName, name: &str) -> Space {
         if let Some(store) = self.apps.read().get(app).and_then(|app| app.stores.get(name)) {
