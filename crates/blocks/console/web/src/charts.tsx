@@ -40,7 +40,7 @@ function alone(plot: Plot, series: number): number[] {
 
 function Chart(props: { title: string; series: Series; lines: Line[]; unit: (value: number) => string }) {
   const holder = useRef<HTMLDivElement>(null);
-  const plot = useRef<Plot>();
+  const plot = useRef<Plot | undefined>(undefined);
   useEffect(() => {
     const element = holder.current;
     if (!element) return;
