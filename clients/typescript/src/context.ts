@@ -12,7 +12,7 @@ export interface Context {
   /** On the clock of `performance.now()`. */
   deadline?: number;
   sagaId?: string;
-  /** Set while the code of a workflow runs. It shares this storage, as each one slows all promises. */
+  /** Set while the code of a workflow runs. */
   branch?: Branch;
 }
 

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
+import nodeCrypto from "node:crypto";
 import fs, { read } from "node:fs";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -32,10 +33,41 @@ test("turns run under fake timers, and leave them in place", async (t) => {
   assert.equal(sleep, before);
 });
 
+test("Temporal.Now gives the time of the turn", async () => {
+  const temporal = workflow("temporal", () =>
+    Promise.resolve([
+      Temporal.Now.instant(),
+      Temporal.Now.zonedDateTimeISO().epochMilliseconds,
+      Temporal.Now.plainDateTimeISO("+02:00"),
+      Temporal.Now.plainDateISO("-02:00"),
+      Temporal.Now.plainTimeISO("UTC"),
+    ]),
+  );
+  assert.equal(
+    (await new Driver(temporal).start()).value,
+    '["1970-01-01T00:00:01Z",1000,"1970-01-01T02:00:01","1969-12-31","00:00:01"]',
+  );
+});
+
+test("random values and I/O pause an instance", async (t) => {
+  t.mock.method(console, "error", () => undefined);
+  const mistakes = {
+    randomUUIDv7: () => nodeCrypto.randomUUIDv7(),
+    getRandomValues: () => nodeCrypto.getRandomValues(new Uint8Array(1)),
+    globSync: () => fs.globSync("*.json"),
+    "no durable timer": () => sleep(1),
+  };
+  for (const [name, mistake] of Object.entries(mistakes)) {
+    const { error } = await new Driver(workflow(name, async () => await mistake())).start();
+    assert.match(error?.message ?? "", new RegExp(`guard\\.test\\.mjs:\\d+ .*${name}`));
+  }
+});
+
 test("after a turn, the app has Node's own functions", async () => {
   const all = () => [
     ...[setTimeout, Math.random, Date, Date.now, Date.prototype.constructor, fetch, process.env],
     ...[fs.readFileSync, fs.promises.readFile, process.hrtime, promisify(setTimeout)],
+    Reflect.get(Temporal.Now, "instant"),
     Object.hasOwn(performance, "now"),
   ];
   const before = all();

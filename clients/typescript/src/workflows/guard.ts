@@ -24,8 +24,13 @@ const RANDOM = "makes a random value: use ctx.random() or ctx.uuid()";
 const TIMER = "is no durable timer: use ctx.sleep()";
 const ENVIRONMENT = "differs between workers: read it in a step";
 const TIMERS = ["setTimeout", "setInterval", "setImmediate"];
-const RANDOM_FUNCTIONS = ["randomUUID", "randomBytes", "randomInt", "randomFillSync"];
-const HARMLESS_RESOURCES = new Set(["PROMISE", "Microtask"]);
+const RANDOM_FUNCTIONS = [
+  "randomUUID",
+  "randomUUIDv7",
+  "randomBytes",
+  "randomInt",
+  "randomFillSync",
+];
 const TIMER_RESOURCES = new Set(["Timeout", "Immediate", "TickObject"]);
 /**
  * What the console, the module loader, loggers and telemetry do has no influence on a workflow. Nor
@@ -143,16 +148,18 @@ function containErrors(): void {
 }
 
 const hook = createHook({
+  trackPromises: false,
   init(_id, type) {
+    if (type === "Microtask") return;
     // An error that is thrown here would end the process.
-    if (HARMLESS_RESOURCES.has(type)) return;
     report(`a ${type}`, TIMER_RESOURCES.has(type) ? TIMER : EFFECT);
   },
 });
 
 /** In a workflow, the current time is that of `ctx.now()`. */
+const now = () => served.getStore()?.branch?.instance.now;
+
 function wrapDate(): void {
-  const now = () => served.getStore()?.branch?.instance.now;
   wrap<() => number>(Date, "now", { apply: (target, self) => now() ?? target.call(self) });
   wrap<DateConstructor>(globalThis, "Date", {
     apply: (target) => new target(target.now()).toString(),
@@ -162,6 +169,30 @@ function wrapDate(): void {
     },
   });
   replace(Date.prototype, "constructor", Date);
+}
+
+/** How each clock of `Temporal.Now` presents a time. */
+const TEMPORAL_CLOCKS: Record<string, (time: Temporal.ZonedDateTime) => unknown> = {
+  instant: (time) => time.toInstant(),
+  zonedDateTimeISO: (time) => time,
+  plainDateTimeISO: (time) => time.toPlainDateTime(),
+  plainDateISO: (time) => time.toPlainDate(),
+  plainTimeISO: (time) => time.toPlainTime(),
+};
+
+function wrapTemporal(): void {
+  // Node can be built without it.
+  if (typeof Temporal === "undefined") return;
+  for (const [name, present] of Object.entries(TEMPORAL_CLOCKS)) {
+    wrap<() => unknown>(Temporal.Now, name, {
+      apply(target, self, parameters: [Temporal.TimeZoneLike?]): unknown {
+        const time = now();
+        if (time === undefined) return Reflect.apply(target, self, parameters);
+        const [zone = Temporal.Now.timeZoneId()] = parameters;
+        return present(Temporal.Instant.fromEpochMilliseconds(time).toZonedDateTimeISO(zone));
+      },
+    });
+  }
 }
 
 const isOfGuard = (frame: string) =>
@@ -192,6 +223,7 @@ export function arm(): void {
   const wrapsImports = !areImportsWrapped && timers.setTimeout === realSetTimeout;
   forbidAll();
   wrapDate();
+  wrapTemporal();
   if (wrapsImports) syncBuiltinESMExports();
   areImportsWrapped ||= wrapsImports;
   wrap(process, "env", environmentGuard);

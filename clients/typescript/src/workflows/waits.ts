@@ -31,18 +31,17 @@ export class Waiter<T = unknown> {
   readonly branch = served.getStore()?.branch;
   /** What the runtime is asked for just now. */
   command?: Command;
-  #resolve!: (value: T) => void;
-  #reject!: (error: unknown) => void;
+  readonly #resolve: (value: T) => void;
+  readonly #reject: (error: unknown) => void;
 
   constructor(
     readonly instance: Instance,
     readonly place = instance.callSite(),
   ) {
     instance.checkOpen();
-    const promise = new Promise<T>((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
+    const { promise, resolve, reject } = Promise.withResolvers<T>();
+    this.#resolve = resolve;
+    this.#reject = reject;
     this.promise = Object.assign(promise, { [WAITER]: this });
     instance.waiters.add(this as Waiter);
   }
