@@ -94,7 +94,7 @@ def races_real_time(test: Callable[..., None]) -> Callable[..., None]:
     """
 
     @wraps(test)
-    def repeated(shop: "Shop", name: str, **parameters: Any) -> None:
+    def repeated(shop: Shop, name: str, **parameters: Any) -> None:
         for race in range(1, RACES_MAX):
             try:
                 return test(shop, f"{name}-{race}", **parameters)

@@ -36,14 +36,14 @@ def unused_port() -> int:
 class Instance:
     """An instance of a workflow, over plain HTTP."""
 
-    def __init__(self, site: "Site", id: str) -> None:
+    def __init__(self, site: Site, id: str) -> None:
         self.site = site
         self.id = id
 
     def request(self, method: str, path: str, body: Any = None) -> Response:
         return send(self.site.port, method, f"{API}/{segment(self.id)}{path}", body)
 
-    def start(self, workflow: str, input: Any = None) -> "Instance":
+    def start(self, workflow: str, input: Any = None) -> Instance:
         path = f"{API}/{workflow}/start?instanceID={segment(self.id)}"
         send(self.site.port, "POST", path, input).ok()
         return self
@@ -80,7 +80,7 @@ class Instance:
         reasons = [event["error"] for event in history if event["event"] == "stalled"]
         return str(reasons[-1] if reasons else self.show()["error"]["message"])
 
-    def steer(self, *lines: str) -> "Instance":
+    def steer(self, *lines: str) -> Instance:
         with self.site.notes.open("a") as notes:
             notes.writelines(f"{self.id} {line}\n" for line in lines)
         return self
@@ -134,7 +134,7 @@ class RealSite(Site):
         self._resources = resources or HERE / "workflows"
         self.start_runtime()
 
-    def beside(self, app: str = "shop") -> "RealSite":
+    def beside(self, app: str = "shop") -> RealSite:
         """Another runtime on the same store."""
         return RealSite(self._worker, self.folder, self._processes, app, self._resources)
 

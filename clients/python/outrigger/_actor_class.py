@@ -4,17 +4,10 @@ import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from outrigger._time import Duration, seconds
 from outrigger._values import convert, snapshot
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeVarTuple, Unpack
-
-    Arguments = TypeVarTuple("Arguments")
-
-S = TypeVar("S")
 
 
 @dataclass(frozen=True)
@@ -46,7 +39,7 @@ class Plan:
     every: Duration | None
 
 
-class ActorBase(Generic[S]):
+class ActorBase[S]:
     """The members of `Actor` and `AsyncActor` that do no I/O."""
 
     def __init__(self, id: str, state: S) -> None:
@@ -55,11 +48,11 @@ class ActorBase(Generic[S]):
         # By name. `None` cancels.
         self._plans: dict[str, Plan | None] = {}
 
-    def remind(
+    def remind[*Arguments](
         self,
         name: str,
-        method: "Callable[[Unpack[Arguments]], object]",
-        *arguments: "Unpack[Arguments]",
+        method: Callable[[*Arguments], object],
+        *arguments: *Arguments,
         after: Duration,
         every: Duration | None = None,
     ) -> None:
@@ -69,11 +62,11 @@ class ActorBase(Generic[S]):
         """
         self._plans[name] = self._plan(False, method, arguments, after, every)
 
-    def start_timer(
+    def start_timer[*Arguments](
         self,
         name: str,
-        method: "Callable[[Unpack[Arguments]], object]",
-        *arguments: "Unpack[Arguments]",
+        method: Callable[[*Arguments], object],
+        *arguments: *Arguments,
         after: Duration,
         every: Duration | None = None,
     ) -> None:

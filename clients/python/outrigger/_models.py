@@ -1,15 +1,16 @@
 """The records that both clients take and return."""
 
+import builtins
 from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Generic
+from typing import Any
 
-from outrigger._values import T, convert, snapshot
+from outrigger._values import convert, snapshot
 
 
 @dataclass(frozen=True)
-class Entry(Generic[T]):
+class Entry[T = Any]:
     """A key of a state store with its value. `etag` is empty if the store has no etags."""
 
     key: str
@@ -23,7 +24,7 @@ class Event:
 
     attributes: Mapping[str, Any]
 
-    def data_as(self, kind: type[T] | None) -> T:
+    def data_as[T = Any](self, kind: builtins.type[T] | None) -> T:
         """The payload as a dataclass, a pydantic model or another type."""
         return convert(self.data, kind)
 

@@ -1,7 +1,6 @@
 """I/O and concurrency with asyncio. `_threads.py` has the same names for the sync client."""
 
 import asyncio
-import sys
 from asyncio import sleep
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
@@ -10,7 +9,6 @@ from typing import Any
 
 from outrigger._http import READ_BYTES
 from outrigger._time import time_left
-from outrigger._values import T
 
 __all__ = ["Flag", "Socket", "interruptible", "shielded", "sleep", "spawn"]
 
@@ -27,17 +25,17 @@ class Socket:
         self._loop = asyncio.get_running_loop()
 
     @staticmethod
-    async def connect(host: str, port: int, tls: SSLContext | None, deadline: float) -> "Socket":
-        with _limit(deadline):
+    async def connect(host: str, port: int, tls: SSLContext | None, deadline: float) -> Socket:
+        async with asyncio.timeout(time_left(deadline)):
             return Socket(*await asyncio.open_connection(host, port, ssl=tls))
 
     async def send(self, data: bytes, deadline: float) -> None:
-        with _limit(deadline):
+        async with asyncio.timeout(time_left(deadline)):
             self._writer.write(data)
             await self._writer.drain()
 
     async def receive(self, deadline: float) -> bytes:
-        with _limit(deadline):
+        async with asyncio.timeout(time_left(deadline)):
             return await self._reader.read(READ_BYTES)
 
     def is_reusable(self) -> bool:
@@ -68,7 +66,7 @@ class Flag:
         return self.is_set()
 
 
-def spawn(work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+def spawn[T](work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
     """Runs `work` in the background."""
     task = asyncio.create_task(work())
     _running.add(task)
@@ -76,7 +74,7 @@ def spawn(work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
     return task
 
 
-async def shielded(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def shielded[T](work: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Runs `work` to its end, even if the caller is cancelled."""
     return await asyncio.shield(spawn(work))
 
@@ -87,7 +85,7 @@ def interruptible(error: Exception) -> Iterator[Callable[[], None]]:
     task = asyncio.current_task()
     assert task is not None
     is_inside, is_interrupted = True, False
-    earlier = _cancellations(task)
+    earlier = task.cancelling()
 
     def interrupt() -> None:
         nonlocal is_interrupted
@@ -98,27 +96,10 @@ def interruptible(error: Exception) -> Iterator[Callable[[], None]]:
         yield interrupt
     except asyncio.CancelledError:
         # If someone else has cancelled the task too, it has to end.
-        if is_interrupted and _cancellations(task) <= earlier + 1:
+        if is_interrupted and task.cancelling() <= earlier + 1:
             raise error from None
         raise
     finally:
         is_inside = False
-        if sys.version_info >= (3, 11) and is_interrupted:
+        if is_interrupted:
             task.uncancel()
-
-
-def _cancellations(task: asyncio.Task[Any]) -> int:
-    if sys.version_info >= (3, 11):
-        return task.cancelling()
-    return 0
-
-
-@contextmanager
-def _limit(deadline: float) -> Iterator[None]:
-    """Python 3.10 has no `asyncio.timeout`, and its `wait_for` can swallow a cancellation."""
-    with interruptible(TimeoutError()) as interrupt:
-        timer = asyncio.get_running_loop().call_later(time_left(deadline), interrupt)
-        try:
-            yield
-        finally:
-            timer.cancel()

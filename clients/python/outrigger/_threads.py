@@ -12,7 +12,6 @@ from time import sleep
 
 from outrigger._http import READ_BYTES
 from outrigger._time import time_left
-from outrigger._values import T
 
 __all__ = ["Flag", "Socket", "interruptible", "shielded", "sleep", "spawn"]
 
@@ -25,7 +24,7 @@ class Socket:
         self._process = os.getpid()
 
     @staticmethod
-    def connect(host: str, port: int, tls: SSLContext | None, deadline: float) -> "Socket":
+    def connect(host: str, port: int, tls: SSLContext | None, deadline: float) -> Socket:
         plain = socket.create_connection((host, port), time_left(deadline))
         plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
         return Socket(tls.wrap_socket(plain, server_hostname=host) if tls else plain)
@@ -64,7 +63,7 @@ def spawn(work: Callable[[], object]) -> None:
     Thread(target=copy_context().run, args=[work], name="outrigger", daemon=True).start()
 
 
-def shielded(work: Callable[[], T]) -> T:
+def shielded[T](work: Callable[[], T]) -> T:
     """Nothing cancels a thread, so `work` needs no protection."""
     return work()
 

@@ -6,9 +6,8 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cache
-from types import NoneType, UnionType
+from types import NoneType
 from typing import (
-    TYPE_CHECKING,
     Annotated,
     Any,
     Literal,
@@ -20,16 +19,6 @@ from typing import (
     is_typeddict,
 )
 from uuid import UUID
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeVar
-
-    # Without a `kind`, a value is plain JSON. Python itself has such defaults only from 3.13 on.
-    T = TypeVar("T", default=Any)
-else:
-    from typing import TypeVar
-
-    T = TypeVar("T")
 
 _field_types = cache(get_type_hints)
 
@@ -44,7 +33,7 @@ def snapshot(value: object) -> Any:
     return json.loads(encode(value))
 
 
-def convert(data: Any, kind: type[T] | None) -> T:
+def convert[T = Any](data: Any, kind: type[T] | None) -> T:
     """Makes a `kind` of plain JSON. Raises `TypeError` or `ValueError` if it does not fit."""
     return cast(T, data if kind is None else _build(data, kind))
 
@@ -77,7 +66,7 @@ def _build(data: Any, kind: Any) -> Any:
         return _build(data, arguments[0])
     if hasattr(kind, "__supertype__"):  # a NewType
         return _build(data, kind.__supertype__)
-    if origin in (Union, UnionType):
+    if origin is Union:
         return _build_union(data, arguments)
     if hasattr(kind, "model_validate_json"):
         # A strict model takes a string for a date only if it reads the JSON itself.
@@ -100,8 +89,7 @@ def _build(data: Any, kind: Any) -> Any:
         case list() if origin in (list, tuple, set, frozenset):
             return origin(_build(it, arguments[0] if arguments else Any) for it in data)
         case str() if kind in (date, datetime):
-            # Python 3.10 does not read the `Z`.
-            return kind.fromisoformat(data.replace("Z", "+00:00"))
+            return kind.fromisoformat(data)
         case str() | int() | float() if kind in (Decimal, UUID):
             try:
                 return kind(str(data))
@@ -121,7 +109,7 @@ def _build_union(data: Any, choices: tuple[Any, ...]) -> Any:
     for choice in others:
         try:
             return _build(data, choice)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             continue
     return _build(data, last)
 

@@ -1,5 +1,5 @@
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -23,12 +23,12 @@ class Line(BaseModel, strict=True):
 class Order:
     lines: dict[int, list[Line]]
     rate: tuple[Currency, Decimal]
-    earlier: "Order | None" = None
+    earlier: Order | None = None
     paid: datetime | None = field(default=None, init=False)
 
 
 def test_nested_values_come_back_exactly() -> None:
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     rate = (Currency.EURO, Decimal("0.10000000000000000001"))
     order = Order({7: [Line(totalCents=10**30 + 1, at=now)]}, rate, Order({}, rate))
     order.paid = now

@@ -3,9 +3,10 @@
 import asyncio
 import json
 import random
-import sys
 from contextlib import suppress
-from typing import Any
+from decimal import Decimal
+from typing import Any, get_args
+from uuid import UUID
 
 import pytest
 from driver import CANCEL, Driver, Json, done, failed, inputs, signal, update
@@ -18,7 +19,7 @@ TURNS_MAX = 12
 DEPTH = 3
 LEAVES = ["step", "step", "child", "sleep", "asyncio_sleep", "signal", "put", "get", "compensate"]
 BRANCHES = ["sequence", "gather", "wait", "as_completed", "wait_for", "race", "lock", "cleanup"]
-BRANCHES += ["catch", "shield"] + (["timeout", "group"] if sys.version_info >= (3, 11) else [])
+BRANCHES += ["catch", "shield", "timeout", "group"]
 
 echo: Any = Step(lambda value: value, StepOptions(name="echo", retry=Retry(attempts=2)))
 other: Any = Workflow(lambda ctx, value: value, "other", None)
@@ -95,7 +96,7 @@ class Interpreter:
         return [await one for one in asyncio.as_completed([self.run(part) for part in parts])]
 
     async def wait_for(self, *parts: Any) -> Any:
-        with suppress(asyncio.TimeoutError):
+        with suppress(TimeoutError):
             return await asyncio.wait_for(self.sequence(*parts), 5)
 
     async def timeout(self, *parts: Any) -> Any:
@@ -130,7 +131,7 @@ class Interpreter:
     async def catch(self, first: Any, *others: Any) -> Any:
         try:
             return await self.run(first)
-        except (Rejected, StepFailed):
+        except Rejected, StepFailed:
             return await self.sequence(*others)
 
 
@@ -224,6 +225,11 @@ def test_as_completed_starts_a_list_in_its_order_and_refuses_what_has_none() -> 
     assert inputs(driver.start()) == list(range(20))
     driver.evict()
     assert "no fixed order" in Driver(Workflow(unordered, None, None)).start()["error"]["message"]
+
+
+def test_each_signal_keeps_the_order_of_its_own_union() -> None:
+    for kind in (Decimal | UUID, UUID | Decimal):
+        assert get_args(Signal[kind]("id").types[0]) == get_args(kind)
 
 
 def test_a_branch_of_a_race_can_continue_as_new() -> None:

@@ -1,8 +1,7 @@
 """What mypy infers and rejects in workflows. Nothing runs this: mypy reports an unused `ignore`."""
 
 from datetime import timedelta
-
-from typing_extensions import assert_type
+from typing import assert_type
 
 from outrigger import (
     AsyncClient,

@@ -1,6 +1,6 @@
 """Workflows on the official client: each check is a line."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import checks
 import dapr.ext.workflow as wf
@@ -139,9 +139,9 @@ def _():
 
 @check("workflow.later")
 def _():
-    at = datetime.now(timezone.utc) + timedelta(seconds=1)
+    at = datetime.now(UTC) + timedelta(seconds=1)
     state = end(client.schedule_new_workflow(chain, input=1, start_at=at))
-    assert state.last_updated_at.replace(tzinfo=timezone.utc) >= at, (state, at)
+    assert state.last_updated_at.replace(tzinfo=UTC) >= at, (state, at)
 
 
 runtime.shutdown()

@@ -11,7 +11,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -139,7 +139,7 @@ def events() -> datetime:
     publish = "/v1.0/publish/pubsub/later?metadata."
     for number in range(3):
         send(SHOP, f"{publish}deliverAfter={SOON}s&metadata.partitionKey=k", number)
-    far = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=364)
+    far = datetime.now(UTC).replace(microsecond=0) + timedelta(days=364)
     send(SHOP, f"{publish}deliverAt={far:%Y-%m-%dT%H:%M:%SZ}", "far")
     return far
 

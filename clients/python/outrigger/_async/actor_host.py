@@ -80,7 +80,7 @@ class AsyncActorHost:
         self.turns.pop(id, None)
 
     @contextmanager
-    def _turn(self, id: str) -> Iterator["AsyncTurn"]:
+    def _turn(self, id: str) -> Iterator[AsyncTurn]:
         turn = self.turns[id] = AsyncTurn(self, id)
         try:
             yield turn

@@ -6,17 +6,15 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, cast
 
 from outrigger import _wire
-from outrigger._actor_class import ActorBase, Method, S, methods_of
+from outrigger._actor_class import ActorBase, Method, methods_of
 from outrigger._async.api import NO_BODY, AsyncApi
 from outrigger._errors import CallFailed, OutriggerError, Rejected
 from outrigger._http import Response, Route
 from outrigger._values import convert
-
-if TYPE_CHECKING:
-    from outrigger._async.client import AsyncClient
+lazy from outrigger._async.client import AsyncClient
 
 # The runtime turns each status but 200 into a 500, whose message ends with the actor's response.
 ACTOR_RESPONSE = re.compile(r"error from actor service: \(\d+\) (.*)", re.DOTALL)
@@ -24,7 +22,7 @@ ACTOR_RESPONSE = re.compile(r"error from actor service: \(\d+\) (.*)", re.DOTALL
 ERROR_HEADER = "x-daprerrorresponseheader"
 
 
-class AsyncActor(ActorBase[S]):
+class AsyncActor[S](ActorBase[S]):
     """An object with an `id` and a `state`, which handles one call at a time.
 
     The state of a new actor is `S()`. It is saved when a method returns, and not when it raises.
@@ -32,15 +30,12 @@ class AsyncActor(ActorBase[S]):
     name has no leading underscore. Such a method takes one argument, or none.
     """
 
-    def __init__(self, id: str, state: S, client: "AsyncClient") -> None:
+    def __init__(self, id: str, state: S, client: AsyncClient) -> None:
         super().__init__(id, state)
         self.client = client
 
 
-A = TypeVar("A", bound=AsyncActor[Any])
-
-
-def proxy(api: AsyncApi, kind: type[A], id: str, headers: dict[str, str]) -> A:
+def proxy[A: AsyncActor[Any]](api: AsyncApi, kind: type[A], id: str, headers: dict[str, str]) -> A:
     """An object that has the public methods of `kind`, and nothing else."""
 
     def remote(route: Route, method: Method) -> Callable[..., Any]:

@@ -2,11 +2,11 @@
 
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING
+from typing import Any, Self
 from urllib.parse import quote
 
 from outrigger import _wire, _writes
-from outrigger._async.actors import A, proxy
+from outrigger._async.actors import AsyncActor, proxy
 from outrigger._async.api import NO_BODY, AsyncApi
 from outrigger._async.locks import AsyncLock, hold
 from outrigger._async.sagas import AsyncSagas
@@ -17,10 +17,7 @@ from outrigger._async.workflows import AsyncWorkflows
 from outrigger._errors import CallFailed
 from outrigger._http import segment
 from outrigger._time import Duration, seconds
-from outrigger._values import T, convert
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
+from outrigger._values import convert
 
 # What stays as it is in an idempotency key. The rest is percent-encoded to fit into a header.
 KEY_PUNCTUATION = "!#$&'()*+,/:;<=>?@[]^`{|}"
@@ -70,7 +67,7 @@ class AsyncClient(AsyncScope):
         metadata = _writes.event_metadata(partition_key, delay)
         await self._api.send(route, data, query=_writes.as_query(metadata))
 
-    async def call(
+    async def call[T = Any](
         self,
         app: str,
         path: str,
@@ -110,7 +107,9 @@ class AsyncClient(AsyncScope):
             )
         return convert(response.json_or_text(), kind)
 
-    def actor(self, kind: type[A], id: str, *, idempotency_key: str | None = None) -> A:
+    def actor[A: AsyncActor[Any]](
+        self, kind: type[A], id: str, *, idempotency_key: str | None = None
+    ) -> A:
         """A proxy whose methods call the actor `id` of the class `kind`.
 
         With `idempotency_key`, each method has its effect once, however often it is called.
@@ -139,7 +138,7 @@ class AsyncClient(AsyncScope):
         """Closes the idle connections."""
         self._api.pool.close()
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *exception: object) -> None:

@@ -3,6 +3,7 @@
 import json
 import time
 from http import HTTPStatus
+from typing import Any
 
 from outrigger import _wire
 from outrigger._async.api import AsyncApi
@@ -10,7 +11,7 @@ from outrigger._errors import Conflict, OutriggerError, SagaFailed, TimedOut
 from outrigger._models import SagaStatus
 from outrigger._tasks import sleep
 from outrigger._time import Duration, pauses, seconds
-from outrigger._values import T, convert
+from outrigger._values import convert
 from outrigger._writes import required
 
 # An instance of a saga is a workflow of this component.
@@ -44,7 +45,7 @@ class AsyncSagas:
         instance: _wire.SagaInstance = response.json()
         return instance["instanceID"]
 
-    async def wait(
+    async def wait[T = Any](
         self, id: str, kind: type[T] | None = None, *, timeout: Duration = WAIT_SECONDS
     ) -> T:
         """Returns the output, or raises `SagaFailed`. After `TimedOut`, the saga runs on."""
@@ -57,7 +58,7 @@ class AsyncSagas:
             await sleep(min(next(backoff), left))
         return convert(saga.output, kind)
 
-    async def run(
+    async def run[T = Any](
         self,
         name: str,
         input: object = None,

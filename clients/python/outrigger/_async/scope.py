@@ -2,12 +2,13 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from typing import Any
 
 from outrigger._async.counters import AsyncCounters
 from outrigger._async.state import AsyncState
 from outrigger._async.store import AsyncStore, OnPending
 from outrigger._async.transactions import AsyncTransaction, transact, transact_once
-from outrigger._values import T, convert
+from outrigger._values import convert
 
 
 class AsyncScope:
@@ -18,16 +19,14 @@ class AsyncScope:
         self.state = AsyncState(store)
         self.counters = AsyncCounters(store)
 
-    def using(
-        self, store: str | None = None, *, on_pending: OnPending | None = None
-    ) -> "AsyncScope":
+    def using(self, store: str | None = None, *, on_pending: OnPending | None = None) -> AsyncScope:
         """The same access to another `store`, or with another rule for keys that a saga locks."""
         old = self._store
         return AsyncScope(
             replace(old, name=store or old.name, on_pending=on_pending or old.on_pending)
         )
 
-    async def transaction(self, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def transaction[T](self, work: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Runs `work(tx)`, commits its writes and events together, and returns its result.
 
         After a conflict, `work` runs again. If it raises, nothing is committed.
@@ -35,7 +34,7 @@ class AsyncScope:
         result, _ = await transact(self._store, None, work)
         return result
 
-    async def once(
+    async def once[T = Any](
         self,
         id: str,
         work: Callable[[AsyncTransaction], Awaitable[object]],

@@ -11,7 +11,7 @@ from outrigger._async.store import AsyncStore
 from outrigger._errors import Conflict, OutriggerError
 from outrigger._models import Entry
 from outrigger._time import Duration
-from outrigger._values import T, convert
+from outrigger._values import convert
 
 PAGE_SIZE = 200
 HIDDEN_PREFIXES = (_receipts.PREFIX, GENERATION_PREFIX)
@@ -23,12 +23,12 @@ class AsyncState:
     def __init__(self, store: AsyncStore) -> None:
         self._store = store
 
-    async def get(self, key: str, kind: type[T] | None = None) -> T | None:
+    async def get[T = Any](self, key: str, kind: type[T] | None = None) -> T | None:
         """The value of `key`, or `None` if it is absent."""
         found = await self._store.read(key, strong=False)
         return convert(found.value, kind) if found else None
 
-    async def entry(self, key: str, kind: type[T] | None = None) -> Entry[T] | None:
+    async def entry[T = Any](self, key: str, kind: type[T] | None = None) -> Entry[T] | None:
         """The value of `key` with its etag, or `None` if it is absent."""
         found = await self._store.read(key)
         return Entry(key, convert(found.value, kind), found.etag) if found else None
@@ -55,7 +55,7 @@ class AsyncState:
         headers = {} if etag is None else {"if-match": _writes.required(etag, "the etag")}
         await self._store.send(_wire.delete_state(self._store.name, key), headers=headers)
 
-    async def update(
+    async def update[T = Any](
         self,
         key: str,
         change: Callable[[T | None], T],
@@ -82,7 +82,7 @@ class AsyncState:
             except Conflict as conflict:
                 await retries.pause_or_raise(conflict)
 
-    async def list(
+    async def list[T = Any](
         self, prefix: str = "", kind: type[T] | None = None, *, page_size: int = PAGE_SIZE
     ) -> AsyncIterator[Entry[T]]:
         """All entries whose keys begin with `prefix`."""
@@ -96,7 +96,7 @@ class AsyncState:
                 return
             query["after"] = page["next"]
 
-    async def query(
+    async def query[T = Any](
         self,
         filter: Mapping[str, Any],
         kind: type[T] | None = None,
@@ -135,7 +135,7 @@ def _visible(items: list[_wire.BulkStateItem]) -> Iterable[_wire.BulkStateItem]:
     return (item for item in items if not item["key"].startswith(HIDDEN_PREFIXES))
 
 
-def _entry(item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:
+def _entry[T = Any](item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:
     if error := item.get("error"):
         raise OutriggerError(f"the value of {item['key']!r} cannot be read: {error}")
     return Entry(item["key"], convert(item.get("data"), kind), item.get("etag") or "")

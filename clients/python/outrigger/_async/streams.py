@@ -10,7 +10,6 @@ from outrigger._async.retries import AsyncRetries
 from outrigger._errors import Conflict
 from outrigger._models import Appended, NewEvent, StreamEvent
 from outrigger._time import Duration, seconds
-from outrigger._values import T
 from outrigger._writes import required
 
 
@@ -44,14 +43,14 @@ class AsyncStream:
         last: _wire.StreamPosition = response.json()
         return Appended(last["version"], last["position"])
 
-    async def load(self, initial: T, fold: Callable[[T, StreamEvent], T]) -> tuple[T, int]:
+    async def load[T](self, initial: T, fold: Callable[[T, StreamEvent], T]) -> tuple[T, int]:
         """Folds all events into a copy of `initial`. Returns the state and its version."""
         state, version = deepcopy(initial), 0
         async for event in self.read():
             state, version = fold(state, event), event.version
         return state, version
 
-    async def update(
+    async def update[T](
         self,
         initial: T,
         fold: Callable[[T, StreamEvent], T],

@@ -11,7 +11,7 @@ from outrigger._async.store import AsyncStore
 from outrigger._errors import Conflict, OutriggerError, Rejected
 from outrigger._models import Entry
 from outrigger._time import Duration
-from outrigger._values import T, convert, encode, snapshot
+from outrigger._values import convert, encode, snapshot
 
 Operation = _wire.ExecuteStateTransactionOperationsItem
 
@@ -36,7 +36,7 @@ class AsyncTransaction:
         self._metadata: dict[str, str] = {}
         self._read_failure: Exception | None = None
 
-    async def get(self, key: str, kind: type[T] | None = None) -> T | None:
+    async def get[T = Any](self, key: str, kind: type[T] | None = None) -> T | None:
         """The value of `key` after the transaction's own writes, or `None` if it is absent."""
         self._check_open()
         if key not in self._writes and key not in self._reads:
@@ -129,7 +129,7 @@ class AsyncTransaction:
         return "outrigger-already-done" not in response.headers
 
 
-async def transact(
+async def transact[T](
     store: AsyncStore, id: str | None, work: Callable[[AsyncTransaction], Awaitable[T]]
 ) -> tuple[T, bool]:
     """Runs `work` until it has no conflict. Returns its result, and whether that was committed."""

@@ -5,7 +5,7 @@ import math
 import time
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from outrigger import _wire
 from outrigger._async.api import AsyncApi
@@ -17,14 +17,6 @@ from outrigger._workflows import payloads
 from outrigger._workflows.definitions import Definition, Query, Request, Signal, Update, Workflow
 from outrigger._writes import required
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVarTuple, Unpack
-
-    Arguments = TypeVarTuple("Arguments")
-
-R = TypeVar("R")
-V = TypeVar("V")
-
 COMPONENT = "dapr"
 # A longer wait is made of several requests.
 POLL_SECONDS = 30
@@ -35,7 +27,7 @@ def _input(what: Definition | Request, arguments: tuple[Any, ...]) -> str:
     return payloads.dump(input, f"the input of {what.title}")
 
 
-class AsyncWorkflowHandle(Generic[R]):
+class AsyncWorkflowHandle[R]:
     """An instance of a workflow whose result is an `R`."""
 
     def __init__(self, api: AsyncApi, workflow: Definition, id: str, is_new: bool) -> None:
@@ -78,7 +70,7 @@ class AsyncWorkflowHandle(Generic[R]):
     @overload
     async def signal(self, signal: Signal, *, id: str | None = None) -> None: ...
     @overload
-    async def signal(self, signal: Signal[V], data: V, *, id: str | None = None) -> None: ...
+    async def signal[V](self, signal: Signal[V], data: V, *, id: str | None = None) -> None: ...
     async def signal(self, signal: Signal[Any], data: Any = None, *, id: str | None = None) -> None:
         """Sends a signal, and returns once it is stored. Raises `WorkflowEnded` if it is too late.
 
@@ -88,17 +80,15 @@ class AsyncWorkflowHandle(Generic[R]):
         route = _wire.signal_workflow(COMPONENT, self.id, signal.name)
         await self._api.send(route, body, query=self._app | {"requestID": id})
 
-    async def query(
-        self, query: "Query[Unpack[Arguments], V]", *arguments: "Unpack[Arguments]"
-    ) -> V:
+    async def query[*Arguments, V](self, query: Query[*Arguments, V], *arguments: *Arguments) -> V:
         """Asks the instance, which may have ended."""
         route = _wire.query_workflow(COMPONENT, self.id, query.name)
         return cast(V, await self._ask(route, query, arguments, None, None))
 
-    async def update(
+    async def update[*Arguments, V](
         self,
-        update: "Update[Unpack[Arguments], V]",
-        *arguments: "Unpack[Arguments]",
+        update: Update[*Arguments, V],
+        *arguments: *Arguments,
         id: str | None = None,
         timeout: Duration | None = None,
     ) -> V:
@@ -155,10 +145,10 @@ class AsyncWorkflows:
     def __init__(self, api: AsyncApi) -> None:
         self._api = api
 
-    async def start(
+    async def start[*Arguments, R](
         self,
-        workflow: "Workflow[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        workflow: Workflow[*Arguments, R],
+        *arguments: *Arguments,
         id: str | None = None,
         tags: Mapping[str, str] | None = None,
         reuse_id: bool = False,
@@ -184,12 +174,12 @@ class AsyncWorkflows:
             return existing
         return AsyncWorkflowHandle(self._api, workflow, response.json()["instanceID"], True)
 
-    async def signal_with_start(
+    async def signal_with_start[V, *Arguments, R](
         self,
         signal: Signal[V],
         data: V,
-        workflow: "Workflow[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        workflow: Workflow[*Arguments, R],
+        *arguments: *Arguments,
         id: str,
     ) -> AsyncWorkflowHandle[R]:
         """Sends a signal to the instance `id`, and starts that if it is absent or has ended."""
@@ -199,7 +189,9 @@ class AsyncWorkflows:
         await self._api.send(route, Encoded(body.encode()), query=_start_query(workflow, id, None))
         return self.get(workflow, id)
 
-    def get(self, workflow: "Workflow[Unpack[Arguments], R]", id: str) -> AsyncWorkflowHandle[R]:
+    def get[*Arguments, R](
+        self, workflow: Workflow[*Arguments, R], id: str
+    ) -> AsyncWorkflowHandle[R]:
         """The instance `id`. This makes no request."""
         return AsyncWorkflowHandle(self._api, workflow, required(id, "the id"), False)
 

@@ -81,7 +81,7 @@ class ActorHost:
         self.turns.pop(id, None)
 
     @contextmanager
-    def _turn(self, id: str) -> Iterator["Turn"]:
+    def _turn(self, id: str) -> Iterator[Turn]:
         turn = self.turns[id] = Turn(self, id)
         try:
             yield turn

@@ -7,17 +7,15 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, cast
 
 from outrigger import _wire
-from outrigger._actor_class import ActorBase, Method, S, methods_of
+from outrigger._actor_class import ActorBase, Method, methods_of
 from outrigger._sync.api import NO_BODY, Api
 from outrigger._errors import CallFailed, OutriggerError, Rejected
 from outrigger._http import Response, Route
 from outrigger._values import convert
-
-if TYPE_CHECKING:
-    from outrigger._sync.client import Client
+lazy from outrigger._sync.client import Client
 
 # The runtime turns each status but 200 into a 500, whose message ends with the actor's response.
 ACTOR_RESPONSE = re.compile(r"error from actor service: \(\d+\) (.*)", re.DOTALL)
@@ -25,7 +23,7 @@ ACTOR_RESPONSE = re.compile(r"error from actor service: \(\d+\) (.*)", re.DOTALL
 ERROR_HEADER = "x-daprerrorresponseheader"
 
 
-class Actor(ActorBase[S]):
+class Actor[S](ActorBase[S]):
     """An object with an `id` and a `state`, which handles one call at a time.
 
     The state of a new actor is `S()`. It is saved when a method returns, and not when it raises.
@@ -33,15 +31,12 @@ class Actor(ActorBase[S]):
     name has no leading underscore. Such a method takes one argument, or none.
     """
 
-    def __init__(self, id: str, state: S, client: "Client") -> None:
+    def __init__(self, id: str, state: S, client: Client) -> None:
         super().__init__(id, state)
         self.client = client
 
 
-A = TypeVar("A", bound=Actor[Any])
-
-
-def proxy(api: Api, kind: type[A], id: str, headers: dict[str, str]) -> A:
+def proxy[A: Actor[Any]](api: Api, kind: type[A], id: str, headers: dict[str, str]) -> A:
     """An object that has the public methods of `kind`, and nothing else."""
 
     def remote(route: Route, method: Method) -> Callable[..., Any]:

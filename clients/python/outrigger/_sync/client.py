@@ -3,11 +3,11 @@
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING
+from typing import Any, Self
 from urllib.parse import quote
 
 from outrigger import _wire, _writes
-from outrigger._sync.actors import A, proxy
+from outrigger._sync.actors import Actor, proxy
 from outrigger._sync.api import NO_BODY, Api
 from outrigger._sync.locks import Lock, hold
 from outrigger._sync.sagas import Sagas
@@ -18,10 +18,7 @@ from outrigger._sync.workflows import Workflows
 from outrigger._errors import CallFailed
 from outrigger._http import segment
 from outrigger._time import Duration, seconds
-from outrigger._values import T, convert
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
+from outrigger._values import convert
 
 # What stays as it is in an idempotency key. The rest is percent-encoded to fit into a header.
 KEY_PUNCTUATION = "!#$&'()*+,/:;<=>?@[]^`{|}"
@@ -71,7 +68,7 @@ class Client(Scope):
         metadata = _writes.event_metadata(partition_key, delay)
         self._api.send(route, data, query=_writes.as_query(metadata))
 
-    def call(
+    def call[T = Any](
         self,
         app: str,
         path: str,
@@ -111,7 +108,9 @@ class Client(Scope):
             )
         return convert(response.json_or_text(), kind)
 
-    def actor(self, kind: type[A], id: str, *, idempotency_key: str | None = None) -> A:
+    def actor[A: Actor[Any]](
+        self, kind: type[A], id: str, *, idempotency_key: str | None = None
+    ) -> A:
         """A proxy whose methods call the actor `id` of the class `kind`.
 
         With `idempotency_key`, each method has its effect once, however often it is called.
@@ -140,7 +139,7 @@ class Client(Scope):
         """Closes the idle connections."""
         self._api.pool.close()
 
-    def __enter__(self) -> "Self":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exception: object) -> None:

@@ -4,6 +4,7 @@
 import json
 import time
 from http import HTTPStatus
+from typing import Any
 
 from outrigger import _wire
 from outrigger._sync.api import Api
@@ -11,7 +12,7 @@ from outrigger._errors import Conflict, OutriggerError, SagaFailed, TimedOut
 from outrigger._models import SagaStatus
 from outrigger._threads import sleep
 from outrigger._time import Duration, pauses, seconds
-from outrigger._values import T, convert
+from outrigger._values import convert
 from outrigger._writes import required
 
 # An instance of a saga is a workflow of this component.
@@ -45,7 +46,7 @@ class Sagas:
         instance: _wire.SagaInstance = response.json()
         return instance["instanceID"]
 
-    def wait(
+    def wait[T = Any](
         self, id: str, kind: type[T] | None = None, *, timeout: Duration = WAIT_SECONDS
     ) -> T:
         """Returns the output, or raises `SagaFailed`. After `TimedOut`, the saga runs on."""
@@ -58,7 +59,7 @@ class Sagas:
             sleep(min(next(backoff), left))
         return convert(saga.output, kind)
 
-    def run(
+    def run[T = Any](
         self,
         name: str,
         input: object = None,

@@ -3,12 +3,13 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 from outrigger._sync.counters import Counters
 from outrigger._sync.state import State
 from outrigger._sync.store import Store, OnPending
 from outrigger._sync.transactions import Transaction, transact, transact_once
-from outrigger._values import T, convert
+from outrigger._values import convert
 
 
 class Scope:
@@ -19,16 +20,14 @@ class Scope:
         self.state = State(store)
         self.counters = Counters(store)
 
-    def using(
-        self, store: str | None = None, *, on_pending: OnPending | None = None
-    ) -> "Scope":
+    def using(self, store: str | None = None, *, on_pending: OnPending | None = None) -> Scope:
         """The same access to another `store`, or with another rule for keys that a saga locks."""
         old = self._store
         return Scope(
             replace(old, name=store or old.name, on_pending=on_pending or old.on_pending)
         )
 
-    def transaction(self, work: Callable[[Transaction], T]) -> T:
+    def transaction[T](self, work: Callable[[Transaction], T]) -> T:
         """Runs `work(tx)`, commits its writes and events together, and returns its result.
 
         After a conflict, `work` runs again. If it raises, nothing is committed.
@@ -36,7 +35,7 @@ class Scope:
         result, _ = transact(self._store, None, work)
         return result
 
-    def once(
+    def once[T = Any](
         self,
         id: str,
         work: Callable[[Transaction], object],

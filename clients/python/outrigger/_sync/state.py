@@ -12,7 +12,7 @@ from outrigger._sync.store import Store
 from outrigger._errors import Conflict, OutriggerError
 from outrigger._models import Entry
 from outrigger._time import Duration
-from outrigger._values import T, convert
+from outrigger._values import convert
 
 PAGE_SIZE = 200
 HIDDEN_PREFIXES = (_receipts.PREFIX, GENERATION_PREFIX)
@@ -24,12 +24,12 @@ class State:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def get(self, key: str, kind: type[T] | None = None) -> T | None:
+    def get[T = Any](self, key: str, kind: type[T] | None = None) -> T | None:
         """The value of `key`, or `None` if it is absent."""
         found = self._store.read(key, strong=False)
         return convert(found.value, kind) if found else None
 
-    def entry(self, key: str, kind: type[T] | None = None) -> Entry[T] | None:
+    def entry[T = Any](self, key: str, kind: type[T] | None = None) -> Entry[T] | None:
         """The value of `key` with its etag, or `None` if it is absent."""
         found = self._store.read(key)
         return Entry(key, convert(found.value, kind), found.etag) if found else None
@@ -56,7 +56,7 @@ class State:
         headers = {} if etag is None else {"if-match": _writes.required(etag, "the etag")}
         self._store.send(_wire.delete_state(self._store.name, key), headers=headers)
 
-    def update(
+    def update[T = Any](
         self,
         key: str,
         change: Callable[[T | None], T],
@@ -83,7 +83,7 @@ class State:
             except Conflict as conflict:
                 retries.pause_or_raise(conflict)
 
-    def list(
+    def list[T = Any](
         self, prefix: str = "", kind: type[T] | None = None, *, page_size: int = PAGE_SIZE
     ) -> Iterator[Entry[T]]:
         """All entries whose keys begin with `prefix`."""
@@ -97,7 +97,7 @@ class State:
                 return
             query["after"] = page["next"]
 
-    def query(
+    def query[T = Any](
         self,
         filter: Mapping[str, Any],
         kind: type[T] | None = None,
@@ -136,7 +136,7 @@ def _visible(items: list[_wire.BulkStateItem]) -> Iterable[_wire.BulkStateItem]:
     return (item for item in items if not item["key"].startswith(HIDDEN_PREFIXES))
 
 
-def _entry(item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:
+def _entry[T = Any](item: _wire.BulkStateItem, kind: type[T] | None) -> Entry[T]:
     if error := item.get("error"):
         raise OutriggerError(f"the value of {item['key']!r} cannot be read: {error}")
     return Entry(item["key"], convert(item.get("data"), kind), item.get("etag") or "")

@@ -11,7 +11,6 @@ from outrigger._sync.retries import Retries
 from outrigger._errors import Conflict
 from outrigger._models import Appended, NewEvent, StreamEvent
 from outrigger._time import Duration, seconds
-from outrigger._values import T
 from outrigger._writes import required
 
 
@@ -45,14 +44,14 @@ class Stream:
         last: _wire.StreamPosition = response.json()
         return Appended(last["version"], last["position"])
 
-    def load(self, initial: T, fold: Callable[[T, StreamEvent], T]) -> tuple[T, int]:
+    def load[T](self, initial: T, fold: Callable[[T, StreamEvent], T]) -> tuple[T, int]:
         """Folds all events into a copy of `initial`. Returns the state and its version."""
         state, version = deepcopy(initial), 0
         for event in self.read():
             state, version = fold(state, event), event.version
         return state, version
 
-    def update(
+    def update[T](
         self,
         initial: T,
         fold: Callable[[T, StreamEvent], T],

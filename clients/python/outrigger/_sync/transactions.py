@@ -12,7 +12,7 @@ from outrigger._sync.store import Store
 from outrigger._errors import Conflict, OutriggerError, Rejected
 from outrigger._models import Entry
 from outrigger._time import Duration
-from outrigger._values import T, convert, encode, snapshot
+from outrigger._values import convert, encode, snapshot
 
 Operation = _wire.ExecuteStateTransactionOperationsItem
 
@@ -37,7 +37,7 @@ class Transaction:
         self._metadata: dict[str, str] = {}
         self._read_failure: Exception | None = None
 
-    def get(self, key: str, kind: type[T] | None = None) -> T | None:
+    def get[T = Any](self, key: str, kind: type[T] | None = None) -> T | None:
         """The value of `key` after the transaction's own writes, or `None` if it is absent."""
         self._check_open()
         if key not in self._writes and key not in self._reads:
@@ -130,7 +130,7 @@ class Transaction:
         return "outrigger-already-done" not in response.headers
 
 
-def transact(
+def transact[T](
     store: Store, id: str | None, work: Callable[[Transaction], T]
 ) -> tuple[T, bool]:
     """Runs `work` until it has no conflict. Returns its result, and whether that was committed."""

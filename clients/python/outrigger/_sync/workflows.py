@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from outrigger import _wire
 from outrigger._sync.api import Api
@@ -18,14 +18,6 @@ from outrigger._workflows import payloads
 from outrigger._workflows.definitions import Definition, Query, Request, Signal, Update, Workflow
 from outrigger._writes import required
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVarTuple, Unpack
-
-    Arguments = TypeVarTuple("Arguments")
-
-R = TypeVar("R")
-V = TypeVar("V")
-
 COMPONENT = "dapr"
 # A longer wait is made of several requests.
 POLL_SECONDS = 30
@@ -36,7 +28,7 @@ def _input(what: Definition | Request, arguments: tuple[Any, ...]) -> str:
     return payloads.dump(input, f"the input of {what.title}")
 
 
-class WorkflowHandle(Generic[R]):
+class WorkflowHandle[R]:
     """An instance of a workflow whose result is an `R`."""
 
     def __init__(self, api: Api, workflow: Definition, id: str, is_new: bool) -> None:
@@ -79,7 +71,7 @@ class WorkflowHandle(Generic[R]):
     @overload
     def signal(self, signal: Signal, *, id: str | None = None) -> None: ...
     @overload
-    def signal(self, signal: Signal[V], data: V, *, id: str | None = None) -> None: ...
+    def signal[V](self, signal: Signal[V], data: V, *, id: str | None = None) -> None: ...
     def signal(self, signal: Signal[Any], data: Any = None, *, id: str | None = None) -> None:
         """Sends a signal, and returns once it is stored. Raises `WorkflowEnded` if it is too late.
 
@@ -89,17 +81,15 @@ class WorkflowHandle(Generic[R]):
         route = _wire.signal_workflow(COMPONENT, self.id, signal.name)
         self._api.send(route, body, query=self._app | {"requestID": id})
 
-    def query(
-        self, query: "Query[Unpack[Arguments], V]", *arguments: "Unpack[Arguments]"
-    ) -> V:
+    def query[*Arguments, V](self, query: Query[*Arguments, V], *arguments: *Arguments) -> V:
         """Asks the instance, which may have ended."""
         route = _wire.query_workflow(COMPONENT, self.id, query.name)
         return cast(V, self._ask(route, query, arguments, None, None))
 
-    def update(
+    def update[*Arguments, V](
         self,
-        update: "Update[Unpack[Arguments], V]",
-        *arguments: "Unpack[Arguments]",
+        update: Update[*Arguments, V],
+        *arguments: *Arguments,
         id: str | None = None,
         timeout: Duration | None = None,
     ) -> V:
@@ -156,10 +146,10 @@ class Workflows:
     def __init__(self, api: Api) -> None:
         self._api = api
 
-    def start(
+    def start[*Arguments, R](
         self,
-        workflow: "Workflow[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        workflow: Workflow[*Arguments, R],
+        *arguments: *Arguments,
         id: str | None = None,
         tags: Mapping[str, str] | None = None,
         reuse_id: bool = False,
@@ -185,12 +175,12 @@ class Workflows:
             return existing
         return WorkflowHandle(self._api, workflow, response.json()["instanceID"], True)
 
-    def signal_with_start(
+    def signal_with_start[V, *Arguments, R](
         self,
         signal: Signal[V],
         data: V,
-        workflow: "Workflow[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        workflow: Workflow[*Arguments, R],
+        *arguments: *Arguments,
         id: str,
     ) -> WorkflowHandle[R]:
         """Sends a signal to the instance `id`, and starts that if it is absent or has ended."""
@@ -200,7 +190,9 @@ class Workflows:
         self._api.send(route, Encoded(body.encode()), query=_start_query(workflow, id, None))
         return self.get(workflow, id)
 
-    def get(self, workflow: "Workflow[Unpack[Arguments], R]", id: str) -> WorkflowHandle[R]:
+    def get[*Arguments, R](
+        self, workflow: Workflow[*Arguments, R], id: str
+    ) -> WorkflowHandle[R]:
         """The instance `id`. This makes no request."""
         return WorkflowHandle(self._api, workflow, required(id, "the id"), False)
 

@@ -5,7 +5,6 @@ from typing import Any
 
 from outrigger import _wire
 from outrigger._errors import StepCancelled
-from outrigger._values import T
 from outrigger._workflows import payloads
 
 
@@ -36,7 +35,7 @@ class RunningStep:
             self._progress = payloads.dump(progress, "the progress", self._max_bytes)
         self._has_beaten = True
 
-    def progress(self, kind: type[T] | None = None) -> T | None:
+    def progress[T = Any](self, kind: type[T] | None = None) -> T | None:
         """The last progress of an earlier attempt, if the step has a `heartbeat_timeout`.
 
         The last moments before a crash may be missing from it.

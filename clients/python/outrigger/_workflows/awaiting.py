@@ -4,14 +4,12 @@ import sys
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial, wraps
 from types import FrameType
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from outrigger._workflows import guard, places
 
-Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-
-def must_be_awaited(method: Method) -> Method:
+def must_be_awaited[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     @wraps(method)
     def call(*arguments: object, **options: object) -> _Call:
         return _Call(method.__name__, partial(method, *arguments, **options), sys._getframe(1))

@@ -1,7 +1,7 @@
 """The steps behind `ctx.call` and `ctx.publish`. All libraries have them, with the same inputs."""
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from outrigger._async.transactions import AsyncTransaction
 from outrigger._errors import TEMPORARY_STATUSES, CallFailed, Rejected
@@ -31,9 +31,5 @@ async def _publish(topic: str, data: Any, key: str | None, tx: AsyncTransaction)
     tx.publish(topic, data, partition_key=key)
 
 
-if TYPE_CHECKING:
-    call: Step[str, str, str, Any, Any]
-    publish: Step[str, Any, str | None, None]
-
-call = Step(_call, StepOptions(name="outrigger.call"))
-publish = Step(_publish, StepOptions(name="outrigger.publish"))
+call: Step[str, str, str, Any, Any] = Step(_call, StepOptions(name="outrigger.call"))
+publish: Step[str, Any, str | None, None] = Step(_publish, StepOptions(name="outrigger.publish"))

@@ -4,17 +4,17 @@ import asyncio
 import inspect
 import logging
 import random
-import uuid
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeVar, cast, overload
+from typing import Any, Literal, NoReturn, cast, overload
+from uuid import UUID
 
 from outrigger import _wire
 from outrigger._errors import InvalidValue
 from outrigger._time import Duration, seconds
-from outrigger._values import T, convert
+from outrigger._values import convert
 from outrigger._workflows import builtins, guard, payloads, places
 from outrigger._workflows.awaiting import must_be_awaited
 from outrigger._workflows.definitions import (
@@ -30,20 +30,10 @@ from outrigger._workflows.endings import Continue
 from outrigger._workflows.instance import Instance, millis
 from outrigger._workflows.work import Work
 
-if TYPE_CHECKING:
-    from typing_extensions import TypeVarTuple, Unpack
-
-    Arguments = TypeVarTuple("Arguments")
-
-R = TypeVar("R")
-A = TypeVar("A")
-B = TypeVar("B")
-C = TypeVar("C")
-
 log = logging.getLogger("outrigger")
 
 
-class _Log(logging.LoggerAdapter):  # type: ignore[type-arg]
+class _Log(logging.LoggerAdapter[logging.Logger]):
     def __init__(self, instance: Instance) -> None:
         super().__init__(logging.getLogger("outrigger.workflow"), {"workflow_id": instance.id})
         self._instance = instance
@@ -62,24 +52,24 @@ class Context:
         self.id = instance.id
         """The id of the instance."""
 
-    def step(
+    def step[*Arguments, R](
         self,
-        step: "Step[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        step: Step[*Arguments, R],
+        *arguments: *Arguments,
         retry: Retry | None = None,
-    ) -> "asyncio.Future[R]":
+    ) -> asyncio.Future[R]:
         """Starts a step. Awaiting it gives its result, or raises its `Rejected` or `StepFailed`."""
         message = self._message("step", Step, step, arguments)
         return Work(
             self._instance, step, message, retry or step.options.retry, places.of_caller()
         ).future
 
-    def child(
+    def child[*Arguments, R](
         self,
-        workflow: "Workflow[Unpack[Arguments], R]",
-        *arguments: "Unpack[Arguments]",
+        workflow: Workflow[*Arguments, R],
+        *arguments: *Arguments,
         id: str | None = None,
-    ) -> "asyncio.Future[R]":
+    ) -> asyncio.Future[R]:
         """Starts a child workflow, which is awaited like a step."""
         message = self._message("child", Workflow, workflow, arguments)
         if id is not None:
@@ -87,7 +77,7 @@ class Context:
         return Work(self._instance, workflow, message, None, places.of_caller()).future
 
     @must_be_awaited
-    async def call(
+    async def call[T = Any](
         self,
         app: str,
         path: str,
@@ -105,9 +95,7 @@ class Context:
         """Publishes an event once, as a step with a transaction."""
         await self.step(builtins.publish, topic, data, partition_key)
 
-    def compensate(
-        self, step: "Step[Unpack[Arguments], Any]", *arguments: "Unpack[Arguments]"
-    ) -> None:
+    def compensate[*Arguments](self, step: Step[*Arguments, Any], *arguments: *Arguments) -> None:
         """Has a step run if the workflow is cancelled or raises `Rejected`; the last one first.
 
         Call it before the step that it undoes, which may have its effect without returning.
@@ -132,9 +120,11 @@ class Context:
         return await self._until(condition, timeout, "sleep", "")
 
     @overload
-    async def wait(self, signal: Signal[R]) -> R: ...
+    async def wait[R](self, signal: Signal[R]) -> R: ...
     @overload
-    async def wait(self, signal: Signal[R], *, timeout: Duration | datetime | None) -> R | None: ...
+    async def wait[R](
+        self, signal: Signal[R], *, timeout: Duration | datetime | None
+    ) -> R | None: ...
     @must_be_awaited
     async def wait(self, signal: Signal[Any], *, timeout: Duration | datetime | None = None) -> Any:
         """Takes the oldest `signal` that has arrived, or waits for one. `None` at the timeout."""
@@ -145,11 +135,11 @@ class Context:
         return data
 
     @overload
-    async def race(
+    async def race[A, B](
         self, first: Awaitable[A], second: Awaitable[B], /
     ) -> tuple[Literal[0], A] | tuple[Literal[1], B]: ...
     @overload
-    async def race(
+    async def race[A, B, C](
         self, first: Awaitable[A], second: Awaitable[B], third: Awaitable[C], /
     ) -> tuple[Literal[0], A] | tuple[Literal[1], B] | tuple[Literal[2], C]: ...
     @overload
@@ -189,13 +179,13 @@ class Context:
                 cancel_all()
 
     @overload
-    def on(
-        self, request: "Query[Unpack[Arguments], R]"
-    ) -> "Callable[[Callable[[Unpack[Arguments]], R]], object]": ...
+    def on[*Arguments, R](
+        self, request: Query[*Arguments, R]
+    ) -> Callable[[Callable[[*Arguments], R]], object]: ...
     @overload
-    def on(
-        self, request: "Update[Unpack[Arguments], R]"
-    ) -> "Callable[[Callable[[Unpack[Arguments]], R | Awaitable[R]]], object]": ...
+    def on[*Arguments, R](
+        self, request: Update[*Arguments, R]
+    ) -> Callable[[Callable[[*Arguments], R | Awaitable[R]]], object]: ...
     def on(self, request: Any) -> Any:
         """Makes the decorated function the handler of a query or an update.
 
@@ -223,15 +213,15 @@ class Context:
     @overload
     def send(self, id: str, signal: Signal, *, app: str | None = None) -> None: ...
     @overload
-    def send(self, id: str, signal: Signal[R], data: R, *, app: str | None = None) -> None: ...
+    def send[R](self, id: str, signal: Signal[R], data: R, *, app: str | None = None) -> None: ...
     def send(self, id: str, signal: Signal[Any], data: Any = None, *, app: Any = None) -> None:
         """Sends a signal to another instance, exactly once. It is dropped if there is none."""
         text = payloads.dump(data, f"the data of {signal.title}", self._instance.max_bytes)
         message: _wire.TurnCommand = {"type": "send", "number": 0, "name": signal.name, "id": id}
         self._instance.add(message | {"input": text, "app": app}, places.of_caller())
 
-    def continue_as_new(
-        self, workflow: "Workflow[Unpack[Arguments], Any]", *arguments: "Unpack[Arguments]"
+    def continue_as_new[*Arguments](
+        self, workflow: Workflow[*Arguments, Any], *arguments: *Arguments
     ) -> NoReturn:
         """Starts this workflow again with an empty history, and without its compensations.
 
@@ -248,7 +238,7 @@ class Context:
 
     def now(self) -> datetime:
         """When the event has arrived that the code is handling, in UTC."""
-        return datetime.fromtimestamp(self._instance.loop.now, timezone.utc)
+        return datetime.fromtimestamp(self._instance.loop.now, UTC)
 
     @cached_property
     def _random(self) -> random.Random:
@@ -260,9 +250,9 @@ class Context:
         self._instance.check_may_change()
         return self._random
 
-    def uuid(self) -> uuid.UUID:
+    def uuid(self) -> UUID:
         """A new id."""
-        return uuid.UUID(int=self.random.getrandbits(128), version=4)
+        return UUID(int=self.random.getrandbits(128), version=4)
 
     def patched(self, name: str) -> bool:
         """True, unless older code has taken this instance past this point.
@@ -284,7 +274,7 @@ class Context:
         self._instance.new_status = payloads.dump(status, "the status", self._instance.max_bytes)
 
     @cached_property
-    def log(self) -> "logging.LoggerAdapter[logging.Logger]":
+    def log(self) -> logging.LoggerAdapter[logging.Logger]:
         """A logger that is silent in a replay."""
         return _Log(self._instance)
 
@@ -374,7 +364,7 @@ class Context:
         return timeout.timestamp()
 
 
-def _resolve(future: "asyncio.Future[bool]") -> None:
+def _resolve(future: asyncio.Future[bool]) -> None:
     if not future.done():
         future.set_result(False)
 

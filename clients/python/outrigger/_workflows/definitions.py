@@ -5,32 +5,19 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import cached_property, update_wrapper
 from types import GenericAlias
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_type_hints, overload
+from typing import Any, Generic, Literal, TypeVar, TypeVarTuple, get_args, get_type_hints, overload
 
 from outrigger._async.transactions import AsyncTransaction
 from outrigger._sync.transactions import Transaction
 from outrigger._time import Duration, seconds
 from outrigger._workflows.payloads import Parameters
+lazy from outrigger._workflows.context import Context
 
-if TYPE_CHECKING:
-    from typing import Generic
-
-    import typing_extensions
-    from typing_extensions import TypeVarTuple, Unpack
-
-    from outrigger._workflows.context import Context
-
-    Arguments = TypeVarTuple("Arguments")
-    Data = typing_extensions.TypeVar("Data", default=Literal[True])
-else:
-    # Python 3.10 has no variadic generics. At run time, only the given types matter.
-    class Generic:
-        __class_getitem__ = classmethod(GenericAlias)
-
-    Unpack = Generic
-    Arguments = Data = Any
-
+# No member of the classes below has these types. As type parameters, they would be inferred as
+# covariant, and a `Signal[int]` would take a string.
+Arguments = TypeVarTuple("Arguments")
 R = TypeVar("R")
+Data = TypeVar("Data", default=Literal[True])
 
 # Longer pauses than this factor allows would overflow a float before they are cut to the longest.
 DOUBLINGS_MAX = 64
@@ -89,7 +76,7 @@ class Definition:
         return self._types["return"]
 
 
-class Workflow(Definition, Generic[Unpack[Arguments], R]):
+class Workflow(Definition, Generic[*Arguments, R]):
     """A function that `@workflow` has declared."""
 
     noun = "workflow"
@@ -139,7 +126,7 @@ class AnyStep(Definition):
         return {name: kind for name, kind in self._types.items() if name not in others}
 
 
-class Step(AnyStep, Generic[Unpack[Arguments], R]):
+class Step(AnyStep, Generic[*Arguments, R]):
     """A function that `@step` has declared. A unit test can call its `function`."""
 
 
@@ -166,12 +153,10 @@ class WorkflowDecorator:
 
     @overload
     def __call__(
-        self, function: "Callable[[Context, Unpack[Arguments]], Coroutine[Any, Any, R]]", /
-    ) -> "Workflow[Unpack[Arguments], R]": ...
+        self, function: Callable[[Context, *Arguments], Coroutine[Any, Any, R]], /
+    ) -> Workflow[*Arguments, R]: ...
     @overload
-    def __call__(
-        self, *, name: str | None = None, app: str | None = None
-    ) -> "WorkflowDecorator": ...
+    def __call__(self, *, name: str | None = None, app: str | None = None) -> WorkflowDecorator: ...
     def __call__(self, function: Any = None, /, **options: Any) -> Any:  # type: ignore[misc]
         """Declares an `async def` function as a workflow. Its first parameter is a `Context`.
 
@@ -195,21 +180,19 @@ class StepDecorator:
     @overload
     def __call__(
         self,
-        function: "Callable[[Unpack[Arguments], AsyncTransaction], Coroutine[Any, Any, R]]",
+        function: Callable[[*Arguments, AsyncTransaction], Coroutine[Any, Any, R]],
         /,
-    ) -> "Step[Unpack[Arguments], R]": ...
+    ) -> Step[*Arguments, R]: ...
     @overload
     def __call__(
-        self, function: "Callable[[Unpack[Arguments]], Coroutine[Any, Any, R]]", /
-    ) -> "Step[Unpack[Arguments], R]": ...
+        self, function: Callable[[*Arguments], Coroutine[Any, Any, R]], /
+    ) -> Step[*Arguments, R]: ...
     @overload
     def __call__(
-        self, function: "Callable[[Unpack[Arguments], Transaction], R]", /
-    ) -> "Step[Unpack[Arguments], R]": ...
+        self, function: Callable[[*Arguments, Transaction], R], /
+    ) -> Step[*Arguments, R]: ...
     @overload
-    def __call__(
-        self, function: "Callable[[Unpack[Arguments]], R]", /
-    ) -> "Step[Unpack[Arguments], R]": ...
+    def __call__(self, function: Callable[[*Arguments], R], /) -> Step[*Arguments, R]: ...
     @overload
     def __call__(
         self,
@@ -220,7 +203,7 @@ class StepDecorator:
         timeout: Duration | None = None,
         heartbeat_timeout: Duration | None = None,
         compare_input: bool = True,
-    ) -> "StepDecorator": ...
+    ) -> StepDecorator: ...
     def __call__(self, function: Any = None, /, **options: Any) -> Any:  # type: ignore[misc]
         """Declares a function as a step. A `def` step runs in a thread.
 
@@ -248,6 +231,10 @@ step = StepDecorator(StepOptions())
 
 class Message:
     """A name, and the types in the brackets after the class."""
+
+    def __class_getitem__(cls, types: Any) -> GenericAlias:
+        # The cache of `Generic` takes `A | B` for `B | A`, but a value gets the first that fits.
+        return GenericAlias(cls, types)
 
     def __init__(self, name: str) -> None:
         if not name or name.startswith("outrigger."):
@@ -280,9 +267,9 @@ class Request(Message):
         return self.types[-1]
 
 
-class Query(Request, Generic[Unpack[Arguments], R]):
+class Query(Request, Generic[*Arguments, R]):
     """A question that changes nothing: `Query[Result](name)` or `Query[Input, Result](name)`."""
 
 
-class Update(Request, Generic[Unpack[Arguments], R]):
+class Update(Request, Generic[*Arguments, R]):
     """A change that is refused or answered, such as `Update[Plan, Invoice]("change_plan")`."""

@@ -1,7 +1,6 @@
 """Stops the code of a workflow at a call whose result or effect a replay would not repeat.
 
-It watches the calls of built-in functions, so nothing is patched. Python has a cheap way to do
-that from 3.12 on; before, it takes a profiler for the thread that runs the turns.
+It watches the calls of built-in functions, with `sys.monitoring`, so nothing is patched.
 """
 
 import random
@@ -91,44 +90,31 @@ def _is_exempt(frame: FrameType) -> bool:
     return False
 
 
-def _profile(frame: FrameType, event: str, called: Any) -> None:
-    if event == "c_call" and called.__qualname__ in FORBIDDEN:
-        _check(called.__qualname__, called.__self__, frame)
-
-
-if sys.version_info >= (3, 12):
-
-    def _monitor(code: CodeType, offset: int, called: Any, first_argument: object) -> object:
-        is_builtin = isinstance(called, (BuiltinFunctionType, MethodDescriptorType))
-        if not is_builtin or called.__qualname__ not in FORBIDDEN:
-            return sys.monitoring.DISABLE
-        if _thread.report is not None:
-            owner = getattr(called, "__self__", first_argument)
-            _check(called.__qualname__, owner, sys._getframe(1))
-        return None
+def _monitor(code: CodeType, offset: int, called: Any, first_argument: object) -> object:
+    is_builtin = isinstance(called, (BuiltinFunctionType, MethodDescriptorType))
+    if not is_builtin or called.__qualname__ not in FORBIDDEN:
+        return sys.monitoring.DISABLE
+    if _thread.report is not None:
+        owner = getattr(called, "__self__", first_argument)
+        _check(called.__qualname__, owner, sys._getframe(1))
+    return None
 
 
 def install() -> None:
-    if sys.version_info >= (3, 12):
-        tools = {sys.monitoring.get_tool(tool): tool for tool in FREE_TOOL_IDS}
-        if "outrigger" not in tools and None in tools:
-            sys.monitoring.use_tool_id(tools[None], "outrigger")
-            sys.monitoring.register_callback(tools[None], sys.monitoring.events.CALL, _monitor)
-            sys.monitoring.set_events(tools[None], sys.monitoring.events.CALL)
+    tools = {sys.monitoring.get_tool(tool): tool for tool in FREE_TOOL_IDS}
+    if "outrigger" not in tools and None in tools:
+        sys.monitoring.use_tool_id(tools[None], "outrigger")
+        sys.monitoring.register_callback(tools[None], sys.monitoring.events.CALL, _monitor)
+        sys.monitoring.set_events(tools[None], sys.monitoring.events.CALL)
 
 
 @contextmanager
 def guarded(report: Callable[[BaseException], None]) -> Iterator[None]:
     """Within the block, a forbidden call in this thread is reported, and raises."""
-    needs_profiler = sys.version_info < (3, 12) and sys.getprofile() is None
     _thread.report = report
-    if needs_profiler:
-        sys.setprofile(_profile)
     try:
         yield
     finally:
-        if needs_profiler:
-            sys.setprofile(None)
         _thread.report = None
 
 

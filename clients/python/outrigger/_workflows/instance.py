@@ -63,7 +63,7 @@ class Instance:
         id: str,
         run: str,
         workflows: Mapping[str, Definition],
-        make_context: Callable[["Instance"], object],
+        make_context: Callable[[Instance], object],
     ) -> None:
         self.id = id
         self.run = run

@@ -18,7 +18,7 @@ from outrigger._workflows import guard, places
 # How often code may wait again while it is being closed, as in nested `finally` blocks.
 CLOSING_WAITS_MAX = 100
 # The functions of asyncio that put coroutines into a set, and the parameters that have them.
-# `__init__` is that of the iterator which `as_completed` returns from Python 3.13 on.
+# `__init__` is that of the iterator which `as_completed` returns.
 UNORDERED = {"as_completed": "fs", "__init__": "aws", "wait": "fs"}
 
 log = logging.getLogger("outrigger")
@@ -103,9 +103,10 @@ class Loop(asyncio.AbstractEventLoop):
             while self._tasks:
                 task, _ = self._tasks.popitem()
                 task._log_destroy_pending = False  # type: ignore[attr-defined]
+                coroutine: Any = task.get_coro()
                 try:
                     for _ in range(CLOSING_WAITS_MAX):
-                        task.get_coro().throw(Closed())
+                        coroutine.throw(Closed())
                 except BaseException:  # noqa: S112
                     continue
         self._ready.clear()

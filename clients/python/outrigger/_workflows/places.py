@@ -50,7 +50,7 @@ def of_error(error: BaseException) -> str | None:
     return _innermost(list(traceback.walk_tb(error.__traceback__)))
 
 
-def of_wait(task: "asyncio.Task[Any]") -> str:
+def of_wait(task: asyncio.Task[Any]) -> str:
     lines = []
     coroutine: Any = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):

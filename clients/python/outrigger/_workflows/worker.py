@@ -5,7 +5,7 @@ import math
 import signal
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from outrigger import _wire
 from outrigger._async.client import AsyncClient
@@ -16,9 +16,6 @@ from outrigger._workflows.connection import Connection
 from outrigger._workflows.definitions import AnyStep, Definition, Workflow, registry
 from outrigger._workflows.steps import Steps
 from outrigger._workflows.turns import Turns
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 LOOK_SECONDS = 1
 HEARTBEAT_TICK_SECONDS = 0.05
@@ -63,7 +60,7 @@ class Worker:
                 loop.remove_signal_handler(number)
                 signal.signal(number, signal.SIG_DFL)
 
-    async def __aenter__(self) -> "Self":
+    async def __aenter__(self) -> Self:
         definitions = [*(self._definitions or registry.values()), builtins.call, builtins.publish]
         workflows = {one.name: one for one in definitions if isinstance(one, Workflow)}
         steps = {one.name: one for one in definitions if isinstance(one, AnyStep)}

@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 from fastapi import Request, Response
 from fastapi.concurrency import run_in_threadpool
@@ -19,7 +19,6 @@ from outrigger._ids import combine
 from outrigger._sync.actor_host import ActorHost
 from outrigger._values import encode
 
-ActorClass = TypeVar("ActorClass", bound=type[Actor[Any]] | type[AsyncActor[Any]])
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 CALLER_HEADERS = ("dapr-caller-namespace", "dapr-caller-app-id")
@@ -44,7 +43,7 @@ class ActorRoutes:
         self._async_client = async_client
         self._types: list[str] = []
 
-    def add(self, kind: type[Actor[Any]] | type[AsyncActor[Any]]) -> None:
+    def add(self, kind: type[Actor[Any] | AsyncActor[Any]]) -> None:
         if kind.__name__ in self._types:
             raise ValueError(f"the actor type {kind.__name__} is already hosted")
         if issubclass(kind, AsyncActor):

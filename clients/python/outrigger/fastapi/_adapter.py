@@ -4,7 +4,7 @@ import inspect
 import logging
 import os
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
+from typing import Any
 
 from fastapi import FastAPI, Request
 from fastapi.concurrency import run_in_threadpool
@@ -21,15 +21,15 @@ from outrigger import (
     StreamEvent,
     Worker,
 )
+from outrigger._async.actors import AsyncActor
 from outrigger._async.deliveries import AsyncDeliveries
 from outrigger._ids import combine
+from outrigger._sync.actors import Actor
 from outrigger._sync.deliveries import Deliveries
-from outrigger.fastapi._actors import ActorClass, ActorRoutes
+from outrigger.fastapi._actors import ActorRoutes
 from outrigger.fastapi._middleware import Middleware
 from outrigger.fastapi._once import Handler, once_endpoint
 from outrigger.fastapi._worker import add_worker
-
-H = TypeVar("H", bound=Handler)
 
 # Longer than the runtime keeps an idle connection, so that none is closed as it is reused.
 KEEP_ALIVE_SECONDS = 75
@@ -66,7 +66,7 @@ class Outrigger:
         if worker:
             add_worker(app, Worker(**options) if worker is True else worker)
 
-    def actor(self, kind: ActorClass) -> ActorClass:
+    def actor[Class: type[Actor[Any] | AsyncActor[Any]]](self, kind: Class) -> Class:
         """Hosts a subclass of `Actor` or `AsyncActor`. The name of the class is the actor type."""
         self._actors.add(kind)
         return kind
@@ -80,7 +80,7 @@ class Outrigger:
         """
         return once_endpoint(handler, self.client, self.async_client)
 
-    def subscribe(
+    def subscribe[H: Handler](
         self,
         topic: str,
         *,
@@ -113,7 +113,7 @@ class Outrigger:
 
         return register
 
-    def projection(
+    def projection[H: Handler](
         self, topic: str, *, pubsub: str | None = None, consumer_id: str | None = None
     ) -> Callable[[H], H]:
         """Makes `handler(event, tx)` commit once for each `StreamEvent` of a topic.

@@ -28,7 +28,7 @@ def replay(export: str | Path) -> int:
         raise AssertionError(f"{export} has no instance of a workflow of this library")
 
     guard.install()
-    # The caller may be a task, and from Python 3.14 on, no other task can run within one.
+    # The caller may be a task, and no other task can run within one.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(_replay_all, histories).result()
     return len(histories)

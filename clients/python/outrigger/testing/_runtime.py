@@ -43,7 +43,7 @@ class Call:
 class Stub:
     """A canned response."""
 
-    def __init__(self, runtime: "Runtime", target: str, path: str, method: str) -> None:
+    def __init__(self, runtime: Runtime, target: str, path: str, method: str) -> None:
         self._runtime = runtime
         self._filter = (target, path, method)
 
@@ -74,7 +74,7 @@ class Runtime:
         stubs: Sequence[str] = (),
         real: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
-    ) -> Iterator["Runtime"]:
+    ) -> Iterator[Runtime]:
         """Runs the apps of `run_file` during a block, and then calls `check_faults`.
 
         `stubs` are apps to replace, and `real` are endpoints, bindings or hosts to really call.
@@ -92,7 +92,7 @@ class Runtime:
             process.stop()
 
     @staticmethod
-    def attach() -> "Runtime":
+    def attach() -> Runtime:
         """The test runtime that the environment names, as in a command of `outrigger simulate`."""
         runtime = Runtime(None)
         try:
