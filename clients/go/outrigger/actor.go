@@ -122,8 +122,7 @@ func namesOf(method any) (actorType, name string, err error) {
 // methodsOf returns the methods that callers can reach. It panics if one has another form.
 func methodsOf(actor reflect.Type) map[string]reflect.Method {
 	methods := map[string]reflect.Method{}
-	for i := range actor.NumMethod() {
-		method := actor.Method(i)
+	for method := range actor.Methods() {
 		form := method.Type
 		takesOne := form.NumIn() == 3 && form.In(1) == reflect.TypeFor[context.Context]() && !form.IsVariadic()
 		returnsOne := form.NumOut() == 2 && form.Out(1) == reflect.TypeFor[error]()

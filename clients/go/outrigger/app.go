@@ -105,13 +105,11 @@ func (a *App) ListenAndServe() error {
 	go func() { failed <- server.ListenAndServe() }()
 	var working sync.WaitGroup
 	for _, worker := range a.workers {
-		working.Add(1)
-		go func() {
-			defer working.Done()
+		working.Go(func() {
 			if err := worker.Serve(interrupted); err != nil {
 				failed <- err
 			}
-		}()
+		})
 	}
 	var failure error
 	select {

@@ -69,7 +69,7 @@ func withBody(serve func(context.Context, []byte) (any, error)) http.HandlerFunc
 	return func(w http.ResponseWriter, r *http.Request) {
 		var result any
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
-		if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
+		if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 			err = RejectWithStatus(http.StatusRequestEntityTooLarge, tooLarge.Error())
 		} else if err == nil {
 			result, err = serve(r.Context(), body)

@@ -69,8 +69,7 @@ func applyOrder(ctx context.Context, in input) (object, error) {
 		options = append(options, outrigger.WithIdempotencyKey(in.Key))
 	}
 	cents, err := outrigger.CallActor(ctx, client, in.ID, (*Wallet).Apply, in.Order, options...)
-	var refusal *outrigger.Error
-	if errors.Is(err, outrigger.ErrRejected) && errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*outrigger.Error](err); ok && errors.Is(err, outrigger.ErrRejected) {
 		return object{"rejected": refusal.Message, "status": refusal.Status}, nil
 	}
 	return object{"cents": cents}, err

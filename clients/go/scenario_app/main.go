@@ -81,8 +81,7 @@ func describe(err error) object {
 			result["error"] = name
 		}
 	}
-	var failure *outrigger.Error
-	if errors.As(err, &failure) && failure.Code != "" {
+	if failure, ok := errors.AsType[*outrigger.Error](err); ok && failure.Code != "" {
 		result["code"] = failure.Code
 	}
 	return result

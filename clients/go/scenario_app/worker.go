@@ -80,7 +80,7 @@ var _ = workflow.New("paying", func(ctx *workflow.Context, order creditOrder) (i
 
 var _ = workflow.New("giving_up", func(ctx *workflow.Context, _ none) (string, error) {
 	_, err := lateCredit.Run(ctx, ctx.ID())
-	if failure := new(workflow.StepError); errors.As(err, &failure) {
+	if failure, ok := errors.AsType[*workflow.StepError](err); ok {
 		return failure.Cause, nil
 	}
 	return "done", err
@@ -183,7 +183,7 @@ var _ = workflow.New("oversized", func(ctx *workflow.Context, _ none) (causes []
 		}
 	}
 	_, err := huge.Run(ctx, none{})
-	if failure := new(workflow.StepError); errors.As(err, &failure) {
+	if failure, ok := errors.AsType[*workflow.StepError](err); ok {
 		return append(causes, failure.Cause), nil
 	}
 	return causes, err

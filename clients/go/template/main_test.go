@@ -19,7 +19,7 @@ func TestChargeReducesTheBalance(t *testing.T) {
 	if err := pay(rt, "/charge", "order-1", 1990); err != nil {
 		t.Fatal(err)
 	}
-	account, err := outrigger.Call[Account](context.Background(), rt.Client, "my-app", "/accounts/ada", nil, outrigger.WithMethod("GET"))
+	account, err := outrigger.Call[Account](t.Context(), rt.Client, "my-app", "/accounts/ada", nil, outrigger.WithMethod("GET"))
 	if err != nil || account.Cents != 3010 {
 		t.Errorf("balance = %d, %v; want 3010", account.Cents, err)
 	}
@@ -27,8 +27,8 @@ func TestChargeReducesTheBalance(t *testing.T) {
 
 func TestChargeWithoutFundsIsRejected(t *testing.T) {
 	rt := startWith(t, 100)
-	var failure *outrigger.Error
-	if err := pay(rt, "/charge", "order-1", 1990); !errors.As(err, &failure) || failure.Status != 422 {
+	err := pay(rt, "/charge", "order-1", 1990)
+	if failure, ok := errors.AsType[*outrigger.Error](err); !ok || failure.Status != 422 {
 		t.Errorf("error = %v; want the status 422", err)
 	}
 	if events := outriggertest.Events[Payment](rt, "charged"); len(events) != 0 {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"testing"
 
 	"outrigger.dev/outrigger.git/clients/go/outriggertest"
@@ -10,7 +9,7 @@ import (
 func TestSubscriptionChargesEachMonth(t *testing.T) {
 	rt := startWith(t, 5000)
 	plan := Plan{Payment: Payment{Customer: "ada", Cents: 1000}, Months: 3}
-	handle, err := subscription.Start(context.Background(), rt.Client, plan)
+	handle, err := subscription.Start(t.Context(), rt.Client, plan)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,7 +20,7 @@ func TestSubscriptionChargesEachMonth(t *testing.T) {
 	}
 
 	rt.Finish()
-	if total, err := handle.Result(context.Background()); err != nil || total != 3000 {
+	if total, err := handle.Result(t.Context()); err != nil || total != 3000 {
 		t.Errorf("total = %d, %v; want 3000", total, err)
 	}
 }

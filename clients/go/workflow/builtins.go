@@ -92,9 +92,9 @@ func call(ctx context.Context, input callInput) (json.RawMessage, error) {
 	attempt := AttemptFrom(ctx)
 	response, err := outrigger.Call[[]byte](ctx, attempt.client, input.App, input.Path, body,
 		outrigger.WithMethod(input.Method), outrigger.WithIdempotencyKey(attempt.Key))
-	var failed *outrigger.Error
+	failed, ok := errors.AsType[*outrigger.Error](err)
 	// An error with a code is the runtime's, and no decision of the other app.
-	if errors.Is(err, outrigger.ErrCallFailed) && errors.As(err, &failed) && failed.Code == "" &&
+	if ok && errors.Is(err, outrigger.ErrCallFailed) && failed.Code == "" &&
 		failed.Status < http.StatusInternalServerError && !slices.Contains(retriedStatuses, failed.Status) {
 		return nil, outrigger.Reject(fmt.Sprintf("status %d: %s", failed.Status, failed.Message))
 	}

@@ -69,8 +69,8 @@ func (c *cancellation) Is(target error) bool {
 
 // isCancellation is errors.Is for the library itself, whose test must not count as that of the code.
 func isCancellation(err error) bool {
-	var found *cancellation
-	return errors.As(err, &found) || errors.Is(err, ErrCancelled)
+	_, isFound := errors.AsType[*cancellation](err)
+	return isFound || errors.Is(err, ErrCancelled)
 }
 
 // fault is an error of the library with its type in the protocol.

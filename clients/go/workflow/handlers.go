@@ -16,8 +16,7 @@ import (
 func (in *instance) runMain(input string) {
 	ctx := &Context{instance: in, patches: map[string]bool{}}
 	output, err := in.workflow.run(ctx, input)
-	var next *continuation
-	isContinued := errors.As(err, &next)
+	next, isContinued := errors.AsType[*continuation](err)
 	refusal, _, isRefusal := bridge.Refusal(err)
 	switch {
 	case (err == nil || isContinued) && in.isCancelled && in.main.ignoresCancellation():

@@ -94,7 +94,7 @@ func placeOf(goroutine uint64) string {
 	}
 	_, stack, _ := strings.Cut("\n"+string(stacks), fmt.Sprintf("\n%s%d ", goroutinePrefix, goroutine))
 	stack, _, _ = strings.Cut(stack, "\n\n")
-	for _, line := range strings.Split(stack, "\n") {
+	for line := range strings.SplitSeq(stack, "\n") {
 		if place, isPlace := strings.CutPrefix(line, "\t"); isPlace && isOfApp(place) {
 			place, _, _ = strings.Cut(place, " +0x")
 			return place

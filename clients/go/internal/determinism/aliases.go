@@ -24,6 +24,14 @@ func (a accessPath) isIndirect() bool { return slices.Contains(a, dereference) }
 
 func (a accessPath) after(steps ...string) accessPath { return slices.Concat(steps, a) }
 
+// behind returns the rest of a path, if it begins with a prefix that is not empty.
+func (a accessPath) behind(prefix accessPath) (accessPath, bool) {
+	if len(prefix) == 0 || len(prefix) > len(a) || !slices.Equal(prefix, a[:len(prefix)]) {
+		return nil, false
+	}
+	return a[len(prefix):], true
+}
+
 // location is the memory that a path leads to from a variable.
 type location struct {
 	variable *types.Var
@@ -89,11 +97,18 @@ func (p *program) locationOf(expression ast.Expr, path accessPath) (location, bo
 		if expression.Op == token.AND && len(path) > 0 {
 			return p.locationOf(expression.X, path[1:])
 		}
+	case *ast.CallExpr:
+		if p.callsBuiltin(expression, "new") && len(path) > 0 && path[1:].isIndirect() {
+			return p.locationOf(expression.Args[0], path[1:])
+		}
 	case *ast.CompositeLit:
 		for _, element := range expression.Elts {
 			pair, ok := element.(*ast.KeyValueExpr)
-			if ok && len(path) > 0 && types.ExprString(pair.Key) == path[0] && path[1:].isIndirect() {
-				return p.locationOf(pair.Value, path[1:])
+			if !ok {
+				continue
+			}
+			if rest, ok := path.behind(p.pathOfKey(expression, pair.Key)); ok && rest.isIndirect() {
+				return p.locationOf(pair.Value, rest)
 			}
 		}
 	}
@@ -117,8 +132,24 @@ func pathOfFields(selection *types.Selection) (accessPath, types.Type) {
 	if selection.Kind() != types.FieldVal {
 		positions = positions[:len(positions)-1]
 	}
+	return pathOfPositions(selection.Recv(), positions)
+}
+
+// pathOfKey returns the fields that lead to a key of a literal, which may be a promoted field. It is empty
+// unless the literal is a struct.
+func (p *program) pathOfKey(literal *ast.CompositeLit, key ast.Expr) accessPath {
+	field, ok := p.objectOf(key).(*types.Var)
+	if !ok || !field.IsField() {
+		return nil
+	}
+	owner := withoutPointer(p.typeOf(literal))
+	_, positions, _ := types.LookupFieldOrMethod(owner, false, field.Pkg(), field.Name())
+	path, _ := pathOfPositions(owner, positions)
+	return path
+}
+
+func pathOfPositions(owner types.Type, positions []int) (accessPath, types.Type) {
 	var path accessPath
-	owner := selection.Recv()
 	for _, position := range positions {
 		if pointer, ok := owner.Underlying().(*types.Pointer); ok {
 			path = append(path, dereference)
@@ -171,7 +202,7 @@ func (p *program) bindingsOf(f *function) []binding {
 			all = append(all, one)
 		}
 	}
-	inspect(f.body, func(node ast.Node, parents []ast.Node) bool {
+	ast.PreorderStack(f.body, nil, func(node ast.Node, parents []ast.Node) bool {
 		switch node := node.(type) {
 		case *ast.AssignStmt:
 			for position, target := range node.Lhs {

@@ -56,7 +56,7 @@ func newProgram() *program {
 
 func (p *program) addFunctions(file *ast.File) {
 	p.files = append(p.files, file)
-	inspect(file, func(node ast.Node, parents []ast.Node) bool {
+	ast.PreorderStack(file, nil, func(node ast.Node, parents []ast.Node) bool {
 		switch node := node.(type) {
 		case *ast.FuncDecl:
 			object, isKnown := p.info.Defs[node.Name].(*types.Func)
@@ -130,15 +130,9 @@ func (p *program) typeOf(expression ast.Expr) types.Type {
 // objectOf returns what a name or a selector refers to, or nil. For an instance of something generic,
 // that is its declaration.
 func (p *program) objectOf(expression ast.Expr) types.Object {
-	switch expression := ast.Unparen(expression).(type) {
+	switch expression := p.withoutTypeArguments(expression).(type) {
 	case *ast.SelectorExpr:
 		return p.objectOf(expression.Sel)
-	case *ast.IndexListExpr:
-		return p.objectOf(expression.X)
-	case *ast.IndexExpr:
-		if generic, ok := p.objectOf(expression.X).(*types.Func); ok {
-			return generic
-		}
 	case *ast.Ident:
 		switch object := p.info.ObjectOf(expression).(type) {
 		case *types.Func:
@@ -150,6 +144,19 @@ func (p *program) objectOf(expression ast.Expr) types.Object {
 		}
 	}
 	return nil
+}
+
+// withoutTypeArguments turns f[T] into f, and x.Method[T] into x.Method. It also removes parentheses.
+func (p *program) withoutTypeArguments(expression ast.Expr) ast.Expr {
+	switch instance := ast.Unparen(expression).(type) {
+	case *ast.IndexListExpr:
+		expression = instance.X
+	case *ast.IndexExpr:
+		if _, ok := p.objectOf(instance.X).(*types.Func); ok {
+			expression = instance.X
+		}
+	}
+	return ast.Unparen(expression)
 }
 
 // sourceOf returns the own function that an expression names or spells out, or nil.
@@ -219,8 +226,8 @@ func (p *program) hasContext(f *function) bool {
 }
 
 func takesContext(signature *types.Signature) bool {
-	for position := range signature.Params().Len() {
-		if isContext(signature.Params().At(position).Type()) {
+	for parameter := range signature.Params().Variables() {
+		if isContext(parameter.Type()) {
 			return true
 		}
 	}
@@ -254,14 +261,14 @@ func is[Kind types.Type](t types.Type) bool {
 	case Kind:
 		return true
 	case *types.Interface:
-		for position := range underlying.NumEmbeddeds() {
-			if is[Kind](underlying.EmbeddedType(position)) {
+		for embedded := range underlying.EmbeddedTypes() {
+			if is[Kind](embedded) {
 				return true
 			}
 		}
 	case *types.Union:
-		for position := range underlying.Len() {
-			if is[Kind](underlying.Term(position).Type()) {
+		for term := range underlying.Terms() {
+			if is[Kind](term.Type()) {
 				return true
 			}
 		}
@@ -287,22 +294,6 @@ func isPackageLevel(object types.Object) bool {
 
 func isDeclaredIn(object types.Object, node ast.Node) bool {
 	return node.Pos() <= object.Pos() && object.Pos() < node.End()
-}
-
-// inspect is ast.Inspect with the parents of each node, the outermost first.
-func inspect(root ast.Node, visit func(node ast.Node, parents []ast.Node) bool) {
-	var parents []ast.Node
-	ast.Inspect(root, func(node ast.Node) bool {
-		if node == nil {
-			parents = parents[:len(parents)-1]
-			return false
-		}
-		if !visit(node, parents) {
-			return false
-		}
-		parents = append(parents, node)
-		return true
-	})
 }
 
 func contains(root ast.Node, matches func(ast.Node) bool) bool {

@@ -55,6 +55,7 @@ var rules = map[string][]rule{
 	"context":     {{"WithTimeout* WithDeadline*", usesTimer}, {"AfterFunc", startsGoroutine}},
 	"math/rand":   {{"New* *.*", harmless}, {"*", makesRandom}},
 	"crypto/rand": {{"*", makesRandom}},
+	"uuid":        {{"New*", makesID}},
 	"os": {
 		{"Err* Is* Stdout Stderr Expand NewSyscallError SameFile Interrupt Kill File.Name", harmless},
 		{"Args *env Environ *Env Hostname Executable Get* TempDir User*", usesEnvironment},
@@ -129,12 +130,11 @@ func isCancellable(called *types.Func) bool {
 		return false
 	}
 	hasError := false
-	for position := range signature.Results().Len() {
-		result := signature.Results().At(position).Type()
-		if isNamed(result, "context", "Context") {
+	for result := range signature.Results().Variables() {
+		if isNamed(result.Type(), "context", "Context") {
 			return false
 		}
-		hasError = hasError || isError(result)
+		hasError = hasError || isError(result.Type())
 	}
 	// The methods of some clients keep their error in the result.
 	return hasError || signature.Recv() != nil

@@ -103,9 +103,7 @@ func (p *program) parameterWritesOf(f *function) []parameterWrite {
 	if receiver := f.signature.Recv(); receiver != nil {
 		parameters = append(parameters, receiver)
 	}
-	for position := range f.signature.Params().Len() {
-		parameters = append(parameters, f.signature.Params().At(position))
-	}
+	parameters = slices.AppendSeq(parameters, f.signature.Params().Variables())
 
 	var writes []parameterWrite
 	note := func(changed location) {
@@ -138,7 +136,7 @@ func (p *program) parameterWritesOf(f *function) []parameterWrite {
 // writtenAsOperand turns a write to a parameter into writes to the receiver or the arguments of a call.
 func (p *program) writtenAsOperand(call *ast.CallExpr, one parameterWrite) []write {
 	position := one.position
-	selector, _ := ast.Unparen(call.Fun).(*ast.SelectorExpr)
+	selector, _ := p.withoutTypeArguments(call.Fun).(*ast.SelectorExpr)
 	if method := p.info.Selections[selector]; method != nil && method.Kind() == types.MethodVal {
 		if position == 0 {
 			return []write{{selector.X, pathToReceiver(method, one.path)}}

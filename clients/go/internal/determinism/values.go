@@ -26,7 +26,7 @@ type assignments map[*types.Var][]assignment
 func (p *program) assignments() assignments {
 	all := assignments{}
 	for _, file := range p.files {
-		inspect(file, func(node ast.Node, parents []ast.Node) bool {
+		ast.PreorderStack(file, nil, func(node ast.Node, parents []ast.Node) bool {
 			targets, values := p.assignedBy(node, parents)
 			for position, target := range targets {
 				if target == nil || len(values) == 0 {
@@ -63,11 +63,7 @@ func (p *program) assignedBy(node ast.Node, parents []ast.Node) (targets []*type
 	case *ast.RangeStmt:
 		return []*types.Var{p.holderOf(node.Value)}, []ast.Expr{node.X}
 	case *ast.ReturnStmt:
-		results := p.innermost(parents).signature.Results()
-		for position := range results.Len() {
-			targets = append(targets, results.At(position))
-		}
-		return targets, node.Results
+		return slices.Collect(p.innermost(parents).signature.Results().Variables()), node.Results
 	case *ast.CallExpr:
 		called := p.sourceOf(node.Fun)
 		if called == nil || called.signature.Params().Len() == 0 {

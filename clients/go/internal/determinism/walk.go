@@ -119,7 +119,7 @@ func (s *search) walkQueue() {
 	for len(s.queue) > 0 {
 		in := s.queue[0]
 		s.queue = s.queue[1:]
-		inspect(in.function.body, func(node ast.Node, parents []ast.Node) bool { return s.visit(in, node, parents) })
+		ast.PreorderStack(in.function.body, nil, func(node ast.Node, parents []ast.Node) bool { return s.visit(in, node, parents) })
 	}
 }
 

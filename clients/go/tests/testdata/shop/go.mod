@@ -1,6 +1,6 @@
 module example.com/shop
 
-go 1.23
+go 1.27
 
 require (
 	github.com/google/uuid v0.0.0
