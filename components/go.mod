@@ -1,6 +1,6 @@
 module outrigger.dev/outrigger.git/components
 
-go 1.26.4
+go 1.27
 
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.11.1
@@ -30,7 +30,7 @@ require (
 	go.mongodb.org/mongo-driver v1.17.7
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260401024825-9d38bb4040a9
 	google.golang.org/grpc v1.80.0
-	google.golang.org/protobuf v1.36.11
+	google.golang.org/protobuf v1.36.12
 )
 
 require (
