@@ -1,6 +1,6 @@
 module outrigger.test/temporal
 
-go 1.26.3
+go 1.27
 
 require go.temporal.io/sdk v1.53.0
 

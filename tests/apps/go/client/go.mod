@@ -1,11 +1,11 @@
 module outrigger.test/client
 
-go 1.26.4
+go 1.27
 
 require (
-	github.com/dapr/durabletask-go v0.12.1
+	github.com/dapr/durabletask-go v0.15.1
 	github.com/dapr/go-sdk v1.15.0
-	google.golang.org/protobuf v1.36.11
+	google.golang.org/protobuf v1.36.12
 )
 
 require (
