@@ -51,7 +51,7 @@ pub(crate) fn go(build: Build, arguments: &[&str]) -> Command {
 pub(crate) fn build() -> Result<PathBuf> {
     ensure!(
         shell::exists("go"),
-        "{PROGRAM} needs Go 1.26 or later; see https://go.dev/doc/install"
+        "{PROGRAM} needs Go 1.27 or later; see https://go.dev/doc/install"
     );
     let folder = std::path::absolute(shell::target()?.join(MODULE))?;
     check_catalog()?;

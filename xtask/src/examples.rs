@@ -54,7 +54,7 @@ fn check(binary: &Path, folder: &Path) -> Result<()> {
         // Build before the timeout starts: the first build takes half a minute.
         let mut go =
             components::go(Build::Quick, &["build", "-ldflags=-w", "-o", "component", "."]);
-        shell::run(go.current_dir(folder)).context("the example needs Go 1.26 or later")?;
+        shell::run(go.current_dir(folder)).context("the example needs Go 1.27 or later")?;
     }
 
     let programs = binary.parent().context("the binary is in no folder")?;
