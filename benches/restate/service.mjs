@@ -2,12 +2,6 @@
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 
-// Node 20 lacks this.
-Promise.withResolvers ??= () => {
-  const parts = {};
-  parts.promise = new Promise((resolve, reject) => Object.assign(parts, { resolve, reject }));
-  return parts;
-};
 // The packages are in the folder that this is run from.
 const packages = createRequire(`${process.cwd()}/`);
 const restate = await import(pathToFileURL(packages.resolve("@restatedev/restate-sdk")));
