@@ -3,10 +3,10 @@ import static io.dapr.client.domain.TransactionalStateOperation.OperationType.UP
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.sun.net.httpserver.HttpServer;
+import io.dapr.client.DaprBodyPublishers;
 import io.dapr.client.DaprClient;
 import io.dapr.client.DaprClientBuilder;
 import io.dapr.client.domain.ExecuteStateTransactionRequest;
-import io.dapr.client.domain.HttpExtension;
 import io.dapr.client.domain.State;
 import io.dapr.client.domain.StateOptions;
 import io.dapr.client.domain.TransactionalStateOperation;
@@ -18,6 +18,7 @@ import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
+import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -36,7 +37,7 @@ public class DaprSamples {
   static final ObjectMapper JSON = new ObjectMapper();
   static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
-  public static void main(String[] arguments) throws Exception {
+  static void main(String[] arguments) throws Exception {
     if (List.of(arguments).contains("serve")) {
       serve();
       return;
@@ -76,9 +77,11 @@ public class DaprSamples {
     check("runtime.stops", runtime.waitFor(30, TimeUnit.SECONDS), true);
   }
 
-  static long sendDeposit(DaprClient dapr, String key, long cents) {
-    var headers = Map.of("Idempotency-Key", key);
-    return dapr.invokeMethod("pay", "deposit", cents, HttpExtension.POST, headers, Long.class).block();
+  static HttpResponse<String> sendDeposit(DaprClient dapr, String key, long cents) throws Exception {
+    var pay = dapr.invokeHttpClient("pay");
+    var request = pay.newRequestBuilder("deposit").header("Idempotency-Key", key)
+        .header("Content-Type", "application/json").POST(DaprBodyPublishers.json(cents));
+    return pay.send(request.build(), BodyHandlers.ofString());
   }
 
   static long deposit(DaprClient dapr, String inboxId, long cents) {
@@ -134,14 +137,14 @@ public class DaprSamples {
   }
 
   static void test(DaprClient dapr, String url) throws Exception {
-    check("key.new", sendDeposit(dapr, "d-1", 100), 100L);
-    check("key.retry", sendDeposit(dapr, "d-1", 100), 100L);
-    check("key.mismatch", failureOf(() -> sendDeposit(dapr, "d-1", 5)).getHttpStatusCode(), 422);
+    check("key.new", sendDeposit(dapr, "d-1", 100).body(), "100");
+    check("key.retry", sendDeposit(dapr, "d-1", 100).body(), "100");
+    check("key.mismatch", sendDeposit(dapr, "d-1", 5).statusCode(), 422);
 
     post(url + "/v1.0-alpha1/test/faults", Map.of("fault", "lose-response", "operation", "transaction"));
-    check("inbox.lost", failureOf(() -> sendDeposit(dapr, "d-2", 20)).getHttpStatusCode(), 500);
-    check("inbox.other", sendDeposit(dapr, "d-3", 3), 123L);
-    check("inbox.retry", sendDeposit(dapr, "d-2", 20), 120L);
+    check("inbox.lost", sendDeposit(dapr, "d-2", 20).statusCode(), 500);
+    check("inbox.other", sendDeposit(dapr, "d-3", 3).body(), "123");
+    check("inbox.retry", sendDeposit(dapr, "d-2", 20).body(), "120");
     check("inbox.once", dapr.getState("statestore", "balance", Long.class).block().getValue(), 123L);
 
     var fence = takeLock(url, UUID.randomUUID().toString());
@@ -174,6 +177,6 @@ public class DaprSamples {
     if (!expected.equals(got)) {
       throw new AssertionError("check " + name + " FAILED: got " + got + ", expected " + expected);
     }
-    System.out.println("check " + name + " ok");
+    IO.println("check " + name + " ok");
   }
 }
