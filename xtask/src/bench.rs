@@ -69,9 +69,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
             clients::check(clients::Language::TypeScript)?;
             tools::temporal_for_python()?;
             tools::temporal()?;
-            let (packages, node) = tools::restate()?;
-            command.env("RESTATE_PACKAGES", packages);
-            command.envs(node.map(|node| ("NODE_FOLDER", node)));
+            command.env("RESTATE_PACKAGES", tools::restate()?);
         }
         said.extend(shell::lines(&mut command)?);
     }

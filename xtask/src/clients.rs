@@ -84,7 +84,6 @@ pub(crate) fn run() -> Result<()> {
 /// A shell in `folder`, with the tools on its path.
 fn script(folder: impl AsRef<Path>, text: &str) -> Result<Command> {
     let tools = shell::root()?.join(".tools");
-    // The last has Node, if the machine has none.
     let mut folders =
         Vec::from(["clients/bin", "ruff/bin", "python/bin"].map(|folder| tools.join(folder)));
     folders.extend(env::split_paths(&env::var_os("PATH").unwrap_or_default()));
@@ -227,7 +226,7 @@ pub(crate) fn try_packages(binary: &Path) -> Result<Tally> {
         run(&project, &format!("export {own_binary}\n{block}"))?;
     }
 
-    tools::debian(&tools::absent(&[("javac", "default-jdk-headless"), ("mvn", "maven")]))?;
+    tools::java()?;
     run(
         Path::new("tests/apps/java"),
         &format!("{own_binary} mvn --batch-mode --quiet compile exec:exec"),

@@ -67,7 +67,7 @@ fn node(runs: &[&[&str]]) -> Result<()> {
     runs.iter().try_for_each(|arguments| shell::run(node_command()?.args(*arguments)))
 }
 
-/// Node in the page's folder, with the tests' Python on the path. That folder also has Node, if the machine has none.
+/// Node in the page's folder, with the tests' Python on the path.
 pub(crate) fn node_command() -> Result<Command> {
     let packages = tools::console(WEB)?;
     let link = Path::new(WEB).join("node_modules");

@@ -130,7 +130,7 @@ fn oapi_codegen(document: &Path, folder: &Path) -> Result<Vec<String>> {
 fn check_typescript(file: &Path) -> Result<()> {
     let mut compiler = console::node_command()?;
     compiler.args([TYPESCRIPT, "--strict", "--noEmit", "--skipLibCheck"]);
-    shell::run(compiler.args(["--target", "es2022", "--module", "preserve"]).arg(file))
+    shell::run(compiler.args(["--target", "esnext", "--module", "preserve"]).arg(file))
 }
 
 /// The identifiers that follow `prefix` in `file`.

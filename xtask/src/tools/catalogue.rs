@@ -2,7 +2,7 @@
 
 use super::{
     absent, clients, cluster, conda, debian, debian_if_root, go_program, has_venv, javascript,
-    maven, nats, node, python,
+    maven, nats, python, python_environment,
 };
 use crate::{go::Build, shell};
 use anyhow::Result;
@@ -92,9 +92,6 @@ impl Tool {
                 absent(&[("faketime", "faketime"), ("mkfs.xfs", "xfsprogs"), ("ip", "iproute2")])
             }
             Self::System => absent(&[("faketime", "faketime")]),
-            Self::JavaSdk | Self::Avro | Self::Cassandra | Self::Kafka => {
-                absent(&[("java", "default-jre-headless"), ("mvn", "maven")])
-            }
             Self::Chromium => super::browser_packages().to_vec(),
             Self::Pebble => absent(&[("pebble", "pebble")]),
             Self::Postgres => {
@@ -109,15 +106,15 @@ impl Tool {
 
     /// Installs what does not come from Debian.
     fn install(self) -> Result<()> {
-        // Root is told that Go is missing. For another user, the tests that need Go or Java are skipped.
+        // Root is told that Go or Java is missing. For another user, the tests that need them are skipped.
         let has_go = shell::is_root() || shell::exists("go");
-        let has_java = shell::exists("java") && shell::exists("mvn");
+        let has_java = shell::is_root() || super::has_java();
         match self {
             Self::System | Self::Chromium | Self::Pebble | Self::Postgres => Ok(()),
             Self::GoSdk | Self::GoPeers | Self::Nats if !has_go => Ok(()),
             Self::JavaSdk | Self::Avro | Self::Cassandra | Self::Kafka if !has_java => Ok(()),
             Self::PythonSdk => python(),
-            Self::JavaScriptSdk => javascript(&node()?, "node", NODE_PINS),
+            Self::JavaScriptSdk => javascript("node", NODE_PINS),
             Self::GoSdk => {
                 go_program("dapr-workflow", "tests/apps/go/client", "workflow", Build::Quick)?;
                 go_program("dapr-actor", "tests/apps/go/client", "actor", Build::Quick)?;
@@ -126,26 +123,30 @@ impl Tool {
                 go_program("dapr-once", "tests/apps/go/client", "once", Build::Quick)
             }
             Self::JavaSdk => {
-                maven::install("java-workflows", &[["io.dapr", "dapr-sdk-workflows", "1.17.1"]])
+                maven::install("java-workflows", &[["io.dapr", "dapr-sdk-workflows", "1.19.0"]])
             }
             Self::GoPeers => {
                 go_program("dapr-state", "tests/apps/go", "state", Build::Quick)?;
                 go_program("usual-client", "tests/apps/go", "usual", Build::Quick)
             }
             Self::Clients => clients(),
-            Self::Avro => maven::install("avro", &[["org.apache.avro", "avro", "1.12.1"]]),
+            Self::Avro => maven::install("avro", &[["org.apache.avro", "avro", "1.12.2"]]),
             Self::Buckets => {
-                javascript(&node()?, "azurite", AZURITE_PINS)?;
-                conda("moto", &["moto=5.1.22", "flask", "flask-cors"])
+                javascript("azurite", AZURITE_PINS)?;
+                python_environment("moto", "tests/apps/moto-requirements.txt")
             }
             Self::Cassandra => {
+                // Cassandra 5 needs the security manager, which Java 25 no longer has.
+                conda("cassandra-java", &["openjdk=17.0.18"])?;
                 maven::install("cassandra", &[["org.apache.cassandra", "cassandra-all", "5.0.9"]])
             }
             Self::Consul => conda("consul", &["consul=1.7.3"]),
             Self::Kafka => {
-                let broker = ["org.apache.kafka", "kafka_2.13", "4.1.1"];
-                let logging = ["org.slf4j", "slf4j-simple", "1.7.36"];
-                maven::install("kafka", &[broker, logging])
+                let broker = ["org.apache.kafka", "kafka_2.13", "4.4.0"];
+                // Kafka asks for an older API, which would not find this logger.
+                let [api, logger] =
+                    ["slf4j-api", "slf4j-simple"].map(|name| ["org.slf4j", name, "2.0.20"]);
+                maven::install("kafka", &[broker, api, logger])
             }
             Self::Kubernetes => cluster::control_plane_and_helm(),
             Self::Nats => nats(Build::Quick),

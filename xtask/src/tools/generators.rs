@@ -1,6 +1,6 @@
 //! Programs that generate clients from an OpenAPI document. openapi-typescript is among the console's packages.
 
-use super::{TOOLS, absent, debian, go_install, maven, python_environment};
+use super::{TOOLS, go_install, maven, python_environment};
 use crate::go::Build;
 use anyhow::Result;
 use std::{fs, path::PathBuf};
@@ -12,7 +12,6 @@ const OAPI_CODEGEN: &str = "github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-cod
 
 /// Installs openapi-generator, and returns its jar.
 pub(crate) fn openapi_generator() -> Result<PathBuf> {
-    debian(&absent(&[("java", "default-jre-headless"), ("mvn", "maven")]))?;
     maven::install_jar("openapi-generator", OPENAPI_GENERATOR)?;
     Ok(fs::canonicalize(format!("{TOOLS}/openapi-generator/openapi-generator-cli.jar"))?)
 }

@@ -1,6 +1,6 @@
 //! Java libraries for the tests, from Maven Central: a Kafka broker, Cassandra, Apache Avro, and openapi-generator.
 
-use super::{TOOLS, installed, record};
+use super::{TOOLS, installed, java, record};
 use crate::shell;
 use anyhow::{Context, Result};
 use std::fs;
@@ -26,8 +26,8 @@ pub(super) fn install(tool: &str, artifacts: &[[&str; 3]]) -> Result<()> {
         return Ok(());
     }
 
-    let home = format!("{TOOLS}/{tool}");
-    fs::create_dir_all(&home)?;
+    java()?;
+    let home = empty_folder(tool)?;
     fs::write(format!("{home}/pom.xml"), &project)?;
 
     let arguments = [
@@ -52,15 +52,21 @@ pub(super) fn install_jar(tool: &str, artifact: &str) -> Result<()> {
         return Ok(());
     }
 
-    let home = format!("{TOOLS}/{tool}");
-    // Maven would keep the jar of another version, since it has the same name.
-    if fs::exists(&home)? {
-        fs::remove_dir_all(&home)?;
-    }
-    fs::create_dir_all(&home)?;
+    java()?;
+    let home = empty_folder(tool)?;
     let mut maven = shell::command("mvn", &["--quiet", "--batch-mode", "dependency:copy"]);
     maven.arg(format!("-Dartifact={artifact}"));
     shell::run(maven.args(["-Dmdep.stripVersion=true", "-DoutputDirectory=."]).current_dir(&home))
         .with_context(|| format!("{tool} could not be installed from Maven Central"))?;
     record(tool, artifact)
+}
+
+/// Empties the folder of `tool`, since Maven would keep the jars of other versions.
+fn empty_folder(tool: &str) -> Result<String> {
+    let home = format!("{TOOLS}/{tool}");
+    if fs::exists(&home)? {
+        fs::remove_dir_all(&home)?;
+    }
+    fs::create_dir_all(&home)?;
+    Ok(home)
 }
