@@ -2,14 +2,13 @@
 
 use super::{Fixture, SECOND, fixture};
 use crate::group::{Groups, Joining, Running, state::MONITORS, view::LastRead};
-use outrigger_kernel::{Deadline, World};
+use outrigger_kernel::{Deadline, TaskHandle, World};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tokio::task::JoinHandle;
 
 const MEMBERS: usize = 40;
 const SLOTS: u32 = 100;
@@ -17,14 +16,22 @@ const LIFETIME: Duration = Duration::from_secs(2);
 
 /// A process with one member. Dropping it kills it.
 struct Process {
-    task: JoinHandle<()>,
+    task: Option<TaskHandle>,
     running: Arc<Mutex<BTreeMap<u32, u64>>>,
     read: Arc<LastRead>,
 }
 
+impl Process {
+    fn kill(&mut self) {
+        if let Some(task) = self.task.take() {
+            task.abort();
+        }
+    }
+}
+
 impl Drop for Process {
     fn drop(&mut self) {
-        self.task.abort();
+        self.kill();
     }
 }
 
@@ -34,7 +41,7 @@ fn start(f: &Fixture, number: usize) -> Process {
     let world = Arc::clone(&f.world);
     let running = Arc::<Mutex<BTreeMap<u32, u64>>>::default();
     let mine = Arc::clone(&running);
-    let task = tokio::spawn(async move {
+    let member = async move {
         let mut membership = groups.membership();
         let joining = Joining::new("g", &format!("m{number:03}"));
         let mut joining = Joining { slots: SLOTS, lifetime: LIFETIME, ..joining };
@@ -50,7 +57,8 @@ fn start(f: &Fixture, number: usize) -> Process {
             joining.running = mine.iter().map(|(&slot, &epoch)| Running { slot, epoch }).collect();
             joining.session = Some(assignment.session);
         }
-    });
+    };
+    let task = Some(f.world.spawn("member", Box::pin(member)));
     Process { task, running, read }
 }
 
@@ -107,7 +115,7 @@ async fn a_first_member_that_only_renews_its_session_hides_no_death() {
     let f = fixture(4);
     let mut processes = at_rest(&f).await;
     let state = f.groups.state("g", f.within(SECOND)).await.unwrap();
-    processes[0].task.abort();
+    processes[0].kill();
     drop(processes.remove(20));
 
     for _ in 0..3 {
