@@ -1,13 +1,13 @@
 # From the root of the repository: docker build -f deploy/Dockerfile -t outrigger:0.5.0 .
 # With --build-arg OUTRIGGER_BUILD_COMMIT=$(git rev-parse HEAD), `outrigger --version` names the commit.
 # This image has the C toolchain (gcc, g++, make, perl) for librdkafka and OpenSSL, which are linked statically.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG OUTRIGGER_BUILD_COMMIT
 RUN cargo build --release --locked --package outrigger --bin outrigger
 
-FROM golang:1.26-bookworm AS components
+FROM golang:1.27-bookworm AS components
 WORKDIR /src
 COPY components .
 ENV CGO_ENABLED=0 GOFLAGS=-trimpath

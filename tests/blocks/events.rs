@@ -2,10 +2,6 @@
 //!
 //! The test starts itself again as a child, lets it publish and consume, kills it in the middle and looks at what is on
 //! disk.
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test file: what cannot be unwrapped is a failure of the test"
-)]
 
 use outrigger_engine_local::{Local, Options};
 use outrigger_events::{
@@ -112,7 +108,7 @@ fn child() {
         });
         let options = SubscribeOptions { max_in_flight: 20, ..SubscribeOptions::new("t", "g") };
         let _handle = node.broker.subscribe(options, Arc::new(consumer)).await.unwrap();
-        for bulk in 0_u64.. {
+        for bulk in 0..u64::MAX {
             let name = format!("{}-{bulk}", std::process::id());
             node.publish((0..3).map(|n| message(format!("{name}-{n}"))).collect()).await;
             print_line(&format!("published {name}"));

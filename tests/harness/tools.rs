@@ -4,10 +4,11 @@
 
 use crate::skip;
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use std::{
     env,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
     sync::OnceLock,
 };
 
@@ -55,12 +56,15 @@ fn build(variable: &str, package: &str) -> Result<PathBuf> {
     let built = Command::new(cargo)
         .current_dir(root())
         .args(["build", "--quiet", "--package", package, "--bins"])
-        .status()?;
-    ensure!(built.success(), "{package} does not build");
-    // target/debug/deps/it-... -> target/debug/{package}
-    let test = env::current_exe()?;
-    let debug = test.parent().and_then(Path::parent).context("no target folder")?;
-    Ok(debug.join(package))
+        .arg("--message-format=json-render-diagnostics")
+        .stderr(Stdio::inherit())
+        .output()?;
+    ensure!(built.status.success(), "{package} does not build");
+
+    let messages = serde_json::Deserializer::from_slice(&built.stdout).into_iter::<Value>();
+    let mut own = messages.flatten().filter(|message| message["target"]["name"] == package);
+    let path = own.find_map(|message| message["executable"].as_str().map(PathBuf::from));
+    path.with_context(|| format!("cargo names no program {package}"))
 }
 
 /// The Python that has the official client.
@@ -77,9 +81,7 @@ pub fn python() -> Result<PathBuf> {
 /// When it is not installed.
 pub fn node() -> Result<(PathBuf, PathBuf)> {
     let modules = installed(".tools/node/node_modules")?;
-    let bundled = root().join(".tools/python/bin/node");
-    let node = if bundled.is_file() { bundled } else { PathBuf::from("node") };
-    Ok((node, modules))
+    Ok((PathBuf::from("node"), modules))
 }
 
 /// `outrigger-components`: `OUTRIGGER_COMPONENTS_PROGRAM`, or the one that `cargo xtask components` has built.

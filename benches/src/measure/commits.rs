@@ -114,7 +114,7 @@ pub(crate) fn counted(writers: usize, commits: u64) -> Result<Counted> {
     let left = AtomicU64::new(commits);
     let one_less = move |left: u64| left.checked_sub(1);
     let (_, done) = write_while(&store, writers, move || {
-        left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
+        left.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
     })?;
     let figures = store.settled(Duration::from_secs(20));
     store.close()?;

@@ -103,7 +103,7 @@ impl Restate {
         service.wait_open()?;
         let mut command = Command::new(packages()?.join("node_modules/.bin/restate-server"));
         command.arg("--base-dir").arg(home.path().join("data"));
-        command.env("PATH", path()?).env("RESTATE_DISABLE_TELEMETRY", "true");
+        command.env("RESTATE_DISABLE_TELEMETRY", "true");
         command.env("RESTATE_DEFAULT_NUM_PARTITIONS", partitions);
         for (name, port) in [
             ("RESTATE_BIND_ADDRESS", fabric),
@@ -138,16 +138,10 @@ fn packages() -> Result<PathBuf> {
     Ok(env::var_os("RESTATE_PACKAGES").context("`cargo xtask bench` installs Restate")?.into())
 }
 
-/// A `PATH` that includes Node.
-fn path() -> Result<String> {
-    let usual = env::var("PATH").unwrap_or_default();
-    Ok(env::var("NODE_FOLDER").map_or(usual.clone(), |folder| format!("{folder}:{usual}")))
-}
-
 /// Node with a `script`, whose path may be relative to Restate's packages.
 pub(super) fn node(script: impl AsRef<Path>) -> Result<Command> {
-    let mut command = Command::new("/usr/bin/env");
-    command.arg("node").arg(packages()?.join(script));
-    command.env("PATH", path()?).current_dir(packages()?);
+    let mut command = Command::new("node");
+    command.arg(packages()?.join(script));
+    command.current_dir(packages()?);
     Ok(command)
 }

@@ -56,7 +56,6 @@ enum ProbeError {
 }
 
 /// A probe that sends `GET path` (`path` begins with a slash) and succeeds on a 2xx response.
-#[must_use]
 pub fn http_probe(channel: &Arc<AppChannel>, path: String) -> Probe {
     let channel = Arc::clone(channel);
     Box::new(move |deadline| {

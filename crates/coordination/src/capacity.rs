@@ -21,7 +21,7 @@ impl Capacity {
         max: usize,
     ) -> Result<bool, ReadError> {
         let less = |left: usize| left.checked_sub(count);
-        if self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
+        if self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok() {
             return Ok(true);
         }
 

@@ -157,7 +157,7 @@ pub(crate) async fn sequencer(
     let mut sequencer = Sequencer::new(last.revision, last.time);
     for row in client.query_typed(schema::READ_COMMIT_IDS, &[]).await? {
         let ids: &[u8] = row.get(0);
-        for record in ids.chunks_exact(COMMIT_ID_RECORD_BYTES) {
+        for record in ids.as_chunks::<COMMIT_ID_RECORD_BYTES>().0 {
             let (id, committed) = decode_commit_id(record);
             sequencer.remember(id, committed, world.mono());
         }

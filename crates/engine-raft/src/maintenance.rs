@@ -95,7 +95,7 @@ impl Maintenance {
         let machine = &self.core.machine;
         let mut purged_at = None;
         let mut ages = Ages::default();
-        for tick in 0_u64.. {
+        for tick in 0..u64::MAX {
             self.core.world.sleep(self.core.tick()).await;
             let Some(applied) = machine.applied().id else { continue };
             machine.log.note_committed(applied);

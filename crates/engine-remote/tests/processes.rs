@@ -152,7 +152,7 @@ fn working_child() {
             let space = space.clone();
             let world = world.clone();
             tasks.push(async move {
-                for step in 0_u64.. {
+                for step in 0..u64::MAX {
                     let element = number << 40 | writer << 32 | step;
                     match step % 3 {
                         0 => log_once(&space, element).await,

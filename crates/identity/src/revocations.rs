@@ -97,7 +97,6 @@ impl Revocations {
 
     /// Waits until the peer that has authenticated with `chain` is refused; ready at once if [`Self::check`] fails. If `own`
     /// has verified the chain, the retirement of its root counts too.
-    #[must_use]
     pub fn refused(
         self: &Arc<Self>,
         chain: &[CertificateDer<'static>],

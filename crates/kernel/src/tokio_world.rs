@@ -8,7 +8,7 @@ use crate::{
     BoxFuture, Mono, TaskHandle, Wall, World, logical::SharedClock, whole_micros, whole_millis,
 };
 use parking_lot::Mutex;
-use rand::{RngCore, SeedableRng, rngs::SmallRng};
+use rand::{Rng, rngs::SmallRng};
 use rustix::time::{ClockId, clock_gettime};
 use std::{
     cell::RefCell,
@@ -245,7 +245,7 @@ impl World for TokioWorld {
     }
 
     fn random(&self) -> u64 {
-        GENERATOR.with_borrow_mut(RngCore::next_u64)
+        GENERATOR.with_borrow_mut(Rng::next_u64)
     }
 
     #[expect(clippy::disallowed_methods, reason = "this module is where sleeping is done")]
@@ -290,7 +290,7 @@ fn monotonic_ns() -> u64 {
 
 thread_local! {
     /// For ids and jitter, not for secrets. One per thread, so that drawing takes no lock.
-    static GENERATOR: RefCell<SmallRng> = RefCell::new(SmallRng::from_os_rng());
+    static GENERATOR: RefCell<SmallRng> = RefCell::new(rand::make_rng());
 }
 
 #[cfg(test)]

@@ -215,7 +215,7 @@ impl Budget {
             let rate = self.rate_at(Rate::read(word), now);
             Rate { calls: (rate.calls + 1).min(CALLS_MAX), ..rate }.word()
         };
-        let _ = self.rate.fetch_update(Relaxed, Relaxed, |word| Some(counted(word)));
+        let _ = self.rate.try_update(Relaxed, Relaxed, |word| Some(counted(word)));
     }
 
     /// Takes a token and a unit of concurrency for one extra attempt.
@@ -228,7 +228,7 @@ impl Budget {
 
     /// Like [`Budget::withdraw`] without a guard: the caller must call [`Budget::leave_extra`].
     pub(crate) fn take(&self, now: Mono) -> Result<(), BudgetExhausted> {
-        let place = self.in_flight.fetch_update(Relaxed, Relaxed, |word| {
+        let place = self.in_flight.try_update(Relaxed, Relaxed, |word| {
             let extra = word >> 32;
             let calls = word & (EXTRA - 1);
             // Rounded up, or a fifth of fifty would be nine.
@@ -238,7 +238,7 @@ impl Budget {
         });
         place.map_err(|_| BudgetExhausted::Concurrency)?;
 
-        let token = self.rate.fetch_update(Relaxed, Relaxed, |word| {
+        let token = self.rate.try_update(Relaxed, Relaxed, |word| {
             let rate = self.rate_at(Rate::read(word), now);
             Some(Rate { tokens: rate.tokens.checked_sub(TOKEN)?, ..rate }.word())
         });
@@ -256,7 +256,7 @@ impl Budget {
     /// Refunds the token of an extra attempt that was not made after all.
     pub fn put_back(&self, extra: BudgetPermit<'_>) {
         drop(extra);
-        let _ = self.rate.fetch_update(Relaxed, Relaxed, |word| {
+        let _ = self.rate.try_update(Relaxed, Relaxed, |word| {
             let rate = Rate::read(word);
             Some(Rate { tokens: (rate.tokens + TOKEN).min(TOKENS_MASK), ..rate }.word())
         });

@@ -66,7 +66,6 @@ impl Placement {
     }
 
     /// Begins to watch the keys `range(namespace)` of each neighbour. The future ends when they change, or the neighbours do.
-    #[must_use]
     pub fn watch_neighbours(
         mut placement: PlacementWatch,
         range: fn(&str) -> KeyRange,

@@ -45,7 +45,7 @@ impl Cassandra {
                  partitioner: org.apache.cassandra.dht.Murmur3Partitioner, commitlog_sync: batch, listen_address: {address}, \
                  rpc_address: {address}, native_transport_port: {port}, storage_port: {storage_port}, seed_provider: {seeds}}}"
             );
-            let mut java = Command::new("java");
+            let mut java = Command::new(tools::installed(".tools/cassandra-java/bin/java")?);
             java.args([
                 "-Xms256m",
                 "-Xmx512m",

@@ -82,7 +82,7 @@ fn cross_cargo(verb: &str, target: &str) -> Result<Command> {
     let mut command =
         shell::cargo(&[verb, "--locked", "--ignore-rust-version", "--target", target]);
     command.env("RUSTC", programs.join("rustc"));
-    command.env("RUSTC_WRAPPER", shell::root()?.join(".cargo/rustc-before-1.95"));
+    command.env("RUSTC_WRAPPER", shell::root()?.join(".cargo/older-rustc"));
     Ok(command)
 }
 

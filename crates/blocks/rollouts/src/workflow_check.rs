@@ -130,7 +130,7 @@ impl Rollouts {
         app: &App,
         mut own_rollout: watch::Receiver<Option<Rollout>>,
     ) -> Infallible {
-        let Some(workflows) = Workflows::of(host) else { return pending().await };
+        let Some(workflows) = Workflows::of(host) else { pending().await };
         loop {
             let version = host.metadata.profile().borrow().version.clone();
             let current = own_rollout.borrow_and_update().clone();
@@ -167,7 +167,7 @@ impl Rollouts {
                     () = Box::pin(checking) => {}
                 }
             } else if own_rollout.changed().await.is_err() {
-                return pending().await;
+                pending::<()>().await;
             }
         }
     }

@@ -1,6 +1,7 @@
 //! [`ReplicatedComponent`]: a site among the components of an app, with its background work and its problems.
 
 use crate::{Network, Site, messages::SiteStatus, metrics};
+use futures_util::future::{join, join3};
 use outrigger_kernel::{Mono, StorageName};
 use outrigger_server::{
     Component, Host,
@@ -96,9 +97,7 @@ impl Shared {
         let links = |slot: Slot| {
             let shared = Arc::clone(&self);
             async move {
-                let working = async {
-                    futures_util::join!(shared.network.connect(&shared.site), shared.site.keep_up())
-                };
+                let working = join(shared.network.connect(&shared.site), shared.site.keep_up());
                 slot.draining.run_until_cancelled(Box::pin(working)).await;
             }
         };
@@ -133,8 +132,7 @@ impl Shared {
             site.space.while_held().await;
             self.network.listen(site).await
         };
-        let in_every_runtime =
-            async { futures_util::join!(answering, self.watch(&host), self.compare(&slots)) };
+        let in_every_runtime = join3(answering, self.watch(&host), self.compare(&slots));
         futures_util::join!(
             Box::pin(slots.run(self.stop.cancelled(), links)),
             Box::pin(announcing),

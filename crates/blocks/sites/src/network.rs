@@ -81,7 +81,7 @@ enum Role {
 impl Network {
     /// Answers peers. The runtimes of one host share the port, so a peer that connects again gets past one that is frozen.
     pub(crate) async fn listen(&self, site: &Site) -> Infallible {
-        let Some(address) = self.listen else { return std::future::pending().await };
+        let Some(address) = self.listen else { std::future::pending().await };
         let world = site.world();
 
         let mut is_logged = false;

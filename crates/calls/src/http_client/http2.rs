@@ -206,7 +206,7 @@ impl Http2Connection {
             self.state.activity.busy.notify_one();
         }
 
-        let _ = self.state.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+        let _ = self.state.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
             (left != u64::MAX).then(|| left.saturating_sub(1))
         });
         self.state.used.store(now.0, Ordering::Relaxed);

@@ -68,7 +68,7 @@ impl Proxies {
             }
         }
 
-        let matcher = Matcher::builder().http("http://any").no(patterns.join(",")).build();
+        let matcher = Matcher::builder().http("http://any").no(patterns.join(",")).build_lossy();
         let url = format!("http://{}", host_and_port(host, port)).parse::<Uri>();
         url.is_ok_and(|url| matcher.intercept(&url).is_none())
     }

@@ -164,7 +164,8 @@ impl Access {
 
     fn of_file(file: &Path, world: &Arc<dyn World>) -> Result<Self, AccessError> {
         let flawed = |flaw| AccessError::Kubeconfig { file: file.to_owned(), flaw: Box::new(flaw) };
-        let config: Kubeconfig = serde_saphyr::from_str(&read_text(file)?)
+        let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+        let config: Kubeconfig = serde_saphyr::from_str_with_options(&read_text(file)?, options)
             .map_err(|error| flawed(Flaw::Syntax(Box::new(error))))?;
         let current = config.current_context;
         let context = config.contexts.into_iter().find(|entry| entry.name == current);

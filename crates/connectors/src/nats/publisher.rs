@@ -83,7 +83,7 @@ impl Publisher {
         while results.len() < messages.len() {
             let less = |left: usize| left.checked_sub(1);
             let is_alone =
-                self.singly.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
+                self.singly.try_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok();
             let left = &messages[results.len()..];
             let batch = &left[..left.len().min(if is_alone { 1 } else { BATCH_MAX })];
             let Some(answers) = self.publish_batch(jetstream, topic, batch).await else {

@@ -265,7 +265,8 @@ impl NatsServer {
 
 /// Cause and remedy, to follow "NATS at ADDRESS".
 fn describe(error: &ConnectError) -> String {
-    let cause = error.source().map(ToString::to_string).unwrap_or_default();
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
     match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
             "refuses the login: check the user and password in natsURL, jwt and seedKey, or token".into()

@@ -38,8 +38,11 @@ pub(super) fn configure(
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(trust);
+    // Otherwise the client would pass over the other servers of a cluster that is reached by its IP addresses.
+    let options = options.verify_discovered_servers_by_ip();
     let Some((certificate, key)) = files else {
-        return Ok(options.tls_client_config(builder.with_no_client_auth()));
+        // Each server gets TLS if its URL says so, or if it asks for it.
+        return Ok(options.tls_client_config(builder.with_no_client_auth()).tls_optional());
     };
     let files = Arc::new(ClientFiles { certificate: certificate.to_owned(), key: key.to_owned() });
     Ok(options.tls_client_config(builder.with_client_cert_resolver(files)).require_tls(true))

@@ -310,7 +310,7 @@ impl Link {
     /// Keeps telling `report` why the component's session is stalled, whenever it is. A reader runs this while it waits for an event.
     pub(super) async fn watch_stall(&self, report: impl Fn(String)) -> Infallible {
         if self.target.session().is_none() {
-            return pending().await;
+            pending::<()>().await;
         }
         loop {
             self.world.sleep(STALL_CHECK_INTERVAL).await;

@@ -185,7 +185,7 @@ impl ToSql for Binary<'_> {
 }
 
 fn in_utc(time: civil::DateTime) -> Result<Value, jiff::Error> {
-    Ok(time.to_zoned(TimeZone::UTC)?.timestamp().to_string().into())
+    Ok(time.to_zoned_datetime(TimeZone::UTC)?.timestamp().to_string().into())
 }
 
 /// Decodes a `NUMERIC`: groups of four digits, the first of which counts 10000 to the power of `weight`.

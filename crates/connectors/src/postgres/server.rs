@@ -51,7 +51,6 @@ impl Server {
     }
 
     /// A connection, and the task that drives it.
-    #[must_use]
     pub fn connect(
         &self,
         world: &Arc<dyn World>,

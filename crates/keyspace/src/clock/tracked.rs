@@ -127,7 +127,7 @@ impl TrackedClock {
     pub fn follow(&self, reading: Reading) {
         let _always = self
             .offset_us
-            .fetch_update(Relaxed, Relaxed, |offset_us| Some(reading.nearest(offset_us)));
+            .try_update(Relaxed, Relaxed, |offset_us| Some(reading.nearest(offset_us)));
     }
 
     /// The same for a clock that may be wrong for a while: a step is followed once all readings have shown it for `grace_period`.

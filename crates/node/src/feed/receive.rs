@@ -19,7 +19,7 @@ const FAILURES_BEFORE_WARNING: u32 = 3;
 pub(crate) async fn run(feed: Arc<Feed>, world: Arc<dyn World>) {
     let mut backoff = LoopBackoff::new(FIRST_PAUSE, LONGEST_PAUSE);
     let mut logged = String::new();
-    for connection in 1_u64.. {
+    for connection in 1..u64::MAX {
         let Err(error) = Box::pin(feed.connect(connection, &world)).await;
         if feed.received.borrow().as_ref().is_some_and(|received| received.connection == connection)
         {

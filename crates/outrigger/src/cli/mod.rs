@@ -143,13 +143,11 @@ enum CliCommand {
 }
 
 /// Runs the command line `arguments`, program name first.
-#[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     main_with_commit(arguments, None)
 }
 
 /// As [`main`], for a program that was built from `commit`. The hash is printed with the version.
-#[must_use]
 pub fn main_with_commit(arguments: Vec<OsString>, commit: Option<&'static str>) -> ExitCode {
     if arguments.get(1).is_some_and(|first| first == supervise::SHIM) {
         return ExitCode::from(supervise::exec(arguments.get(2..).unwrap_or_default()));

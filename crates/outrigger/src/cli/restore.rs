@@ -126,7 +126,7 @@ struct NoTimestamp;
 /// Parses a timestamp. The zone defaults to UTC, in which commands print times, and the time of day to midnight.
 fn parse_time(text: &str) -> Result<Timestamp, NoTimestamp> {
     let text = text.trim();
-    let in_utc = || text.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
+    let in_utc = || text.parse::<DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok();
     let time = text.parse().ok().or_else(|| Some(in_utc()?.timestamp()));
     time.ok_or(NoTimestamp)
 }

@@ -265,7 +265,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::float_cmp, reason = "exact in binary")]
     fn lasting_changes_are_followed_and_noise_is_not() {
         let mut control = Control::new();
         control.adjust(100.0, 100.0, true);

@@ -10,7 +10,7 @@
 
 use super::duration;
 use croner::{Cron, errors::CronError, parser::CronParser};
-use jiff::{Timestamp, Zoned, tz::TimeZone};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use outrigger_kernel::Wall;
 use std::{fmt, time::Duration};
 
@@ -122,8 +122,8 @@ impl Schedule {
             }
             Self::At(cron, zone) => {
                 let now = Timestamp::from_millisecond(i64::try_from(now.0).ok()?).ok()?;
-                let next: Zoned =
-                    cron.find_next_occurrence(&now.to_zoned(zone.clone()), false).ok()?;
+                let next: ZonedDateTime =
+                    cron.find_next_occurrence(&now.to_zoned_datetime(zone.clone()), false).ok()?;
                 u64::try_from(next.timestamp().as_millisecond()).ok().map(Wall)
             }
         }

@@ -53,7 +53,7 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
     loop {
         let failure = match events.next_event() {
             None => break,
-            Some(Ok((Event::DocumentStart(..), span))) => {
+            Some(Ok((Event::DocumentStart { .. }, span))) => {
                 if documents.len() >= DOCUMENTS_MAX {
                     documents.push(too_many(position(span.start.line(), span.start.col())));
                     break;
@@ -61,7 +61,7 @@ fn read(source: &str, expand: &mut Expand<'_>, repairable: bool) -> Result<Vec<D
                 builder = Some(TreeBuilder::default());
                 continue;
             }
-            Some(Ok((Event::DocumentEnd, _))) => {
+            Some(Ok((Event::DocumentEnd { .. }, _))) => {
                 documents.extend(builder.take().map(|done| done.document));
                 continue;
             }
@@ -156,21 +156,22 @@ impl TreeBuilder {
     ) -> Result<(), SyntaxError> {
         let at = position(span.start.line(), span.start.col());
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let tag = self.tagged(tag.as_deref(), at);
-                let plain = style == ScalarStyle::Plain && tag.as_deref() != Some("str");
+                let plain =
+                    matches!(style, ScalarStyle::Plain { .. }) && tag.as_deref() != Some("str");
                 self.scalar(text, plain, anchor, at, expand)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 self.tagged(tag.as_deref(), at);
                 self.open(Open { position: at, anchor, content: Content::List(Vec::new()) })
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 self.tagged(tag.as_deref(), at);
                 self.open(Open { position: at, anchor, content: Content::Map(OpenMap::default()) })
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close(),
-            Event::Alias(id) => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(),
+            Event::Alias { anchor_id: id, .. } => {
                 let node = self.anchors.get(&id).cloned();
                 let node = node.ok_or_else(|| SyntaxError {
                     code: codes::KEY_NOT_TEXT,

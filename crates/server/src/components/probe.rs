@@ -28,7 +28,6 @@ impl Probe {
     }
 
     /// Asks the system once, without a timeout. The error is a cause without secrets.
-    #[must_use]
     pub fn ping(&self) -> BoxFuture<'static, Result<(), String>> {
         (self.ping)()
     }

@@ -95,7 +95,6 @@ fn cannot_run(what: impl Into<String>) -> Failure {
 }
 
 /// Runs the command.
-#[must_use]
 pub fn run(args: SimulateArgs, context: Context) -> LocalBoxFuture<'static, Outcome> {
     Box::pin(async move {
         let mut signals = Signals::install()?;

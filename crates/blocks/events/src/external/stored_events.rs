@@ -26,7 +26,6 @@ pub enum StoredIn {
 impl AnyBroker {
     /// Publishes stored `messages`, and returns the result of each. A message without an error is published or a dead letter, and its
     /// record is to be deleted. The others are to be given again, before any later ones of their keys.
-    #[must_use]
     pub fn relay<'a>(
         &'a self,
         topic: &'a str,

@@ -119,7 +119,7 @@ async fn keeps_order(way: &str, has_own_time: bool) -> bool {
     send(waiting, Some(due)).await;
     setup.pass(SECOND).await;
     for text in late.chunks(1) {
-        send(text, Some(due).filter(|_| has_own_time)).await;
+        send(text, has_own_time.then_some(due)).await;
     }
     setup.pass(60 * SECOND).await;
 

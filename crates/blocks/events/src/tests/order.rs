@@ -128,7 +128,7 @@ impl FlakyConsumer {
         let body = |tx: Tx| {
             let seen = seen.clone();
             let act = act.clone();
-            let note = Some(note.clone()).filter(|_| !self.forgets);
+            let note = (!self.forgets).then(|| note.clone());
             async move {
                 if tx.get_raw(&seen).await?.is_none() {
                     [Some(act), note].into_iter().flatten().for_each(|write| tx.write(write));

@@ -173,7 +173,7 @@ impl BackfillBody<'_> {
 fn day(text: &str, zone: &TimeZone) -> Option<RangeInclusive<Wall>> {
     let date: Date = Some(text.trim()).filter(|date| date.len() == DATE_BYTES)?.parse().ok()?;
     let start_ms = |date: Date| {
-        let start = date.to_zoned(zone.clone()).ok()?.timestamp();
+        let start = date.to_zoned_datetime(zone.clone()).ok()?.timestamp();
         Some(u64::try_from(start.as_millisecond()).unwrap_or(0))
     };
     Some(Wall(start_ms(date)?)..=Wall(start_ms(date.tomorrow().ok()?)?.saturating_sub(1)))

@@ -65,7 +65,8 @@ fn parse_time(start: Wall, text: &str) -> Result<Wall, Fault> {
     // Months, years and negative durations.
     let after_span = || {
         let start = Timestamp::from_millisecond(i64::try_from(start.0).ok()?).ok()?;
-        let time = start.to_zoned(TimeZone::UTC).checked_add(text.parse::<Span>().ok()?).ok()?;
+        let time =
+            start.to_zoned_datetime(TimeZone::UTC).checked_add(text.parse::<Span>().ok()?).ok()?;
         Some(Wall(u64::try_from(time.timestamp().as_millisecond()).unwrap_or(0)))
     };
 

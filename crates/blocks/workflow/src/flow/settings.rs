@@ -81,7 +81,7 @@ impl Flows {
             Some(lead) if lead < LEAD_MAX_US => last + 1,
             _ => now_us,
         };
-        let last = self.last_arrival_us.fetch_update(Relaxed, Relaxed, |last| Some(next(last)));
+        let last = self.last_arrival_us.try_update(Relaxed, Relaxed, |last| Some(next(last)));
         last.map_or(now_us, next)
     }
 

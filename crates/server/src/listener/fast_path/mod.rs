@@ -57,7 +57,6 @@ pub(super) enum Broken {
 }
 
 /// What follows a response.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Next {
     Plain(Request<Body>),
     /// The bytes that have been read of a request for hyper.

@@ -247,13 +247,9 @@ impl Driver {
     fn is_done(&self) -> bool {
         let under_way =
             self.machine.messages_in_flight() > 0 || !self.source.dead_lettering.is_empty();
-        if !self.machine.consumers.is_leaving(&self.source.subscriber)
-            || under_way
-            || self.settling.is_some()
-        {
-            return false;
-        }
-        true
+        self.machine.consumers.is_leaving(&self.source.subscriber)
+            && !under_way
+            && self.settling.is_none()
     }
 
     // Reading.

@@ -12,7 +12,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {
     pub(super) async fn watch_shards(&self) -> Infallible {
-        let Some(shards) = self.store.shards() else { return std::future::pending().await };
+        let Some(shards) = self.store.shards() else { std::future::pending().await };
         loop {
             let lost = shards.unreachable().await;
             if lost != *self.lost_shards.borrow() {
