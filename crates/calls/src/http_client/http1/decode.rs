@@ -128,6 +128,10 @@ pub(super) fn head(input: &mut BytesMut, is_for_head: bool) -> Result<Option<Hea
         let mut framing = Framing::default();
         *response.status_mut() = status;
         *response.headers_mut() = header_map(&input[..length], parsed.headers, &mut framing)?;
+        if framing.is_chunked.is_some() {
+            // The coding decides where the body ends, so a length must not be passed on (RFC 9112, section 6.3).
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
         if let Some(reason) = parsed.reason
             && Some(reason) != status.canonical_reason()
             && let Ok(reason) = ReasonPhrase::try_from(reason.as_bytes())
