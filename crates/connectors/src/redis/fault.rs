@@ -89,6 +89,11 @@ impl RedisFault {
         let error = &first.map_or_else(|| error.clone(), |(_, first)| RedisError::from(first));
         let text = error.to_string();
         let code = error.code().map(str::to_owned);
+        if code.is_none() {
+            // The driver keeps the system's authorities, which may have changed. A cluster does not always say that this is the cause.
+            redis::invalidate_cert_bundle();
+        }
+
         let effect = match code.as_deref() {
             // A script's error contains the error of the failed command.
             Some("OOM" | "MISCONF") => CommandEffect::Full,
