@@ -74,7 +74,7 @@ pub(super) fn declare(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_extension(cel::extensions::strings)?;
     env.add_macro(Macro::receiver("bind", 3, bind))?;
     for count in 0..=OPERANDS.len() {
-        let operands_and_name = || Vec::from_iter((0..=count).map(|_| DYN_TYPE));
+        let operands_and_name = || (0..=count).map(|_| DYN_TYPE).collect();
         env.add_overload(FUNCTION, &count.to_string(), operands_and_name(), function)?;
         env.add_overload(METHOD, &count.to_string(), operands_and_name(), method)?;
     }
