@@ -78,7 +78,7 @@ async function main() {
     const id = await client.scheduleNewWorkflow(everything, 200, "all");
     await client.raiseEvent(id, "go", { by: "test" });
     const state = await ends(id, "COMPLETED", [20303, { by: "test" }]);
-    assert.equal(state.customStatus, "nearly done");
+    assert.equal(state.getCustomStatus(), "nearly done");
   });
   await check("continue_as_new", async () => ends(await client.scheduleNewWorkflow(count, 1), "COMPLETED", 5));
   // This client has no policy for them: the workflow sees the first failure.
