@@ -21,6 +21,8 @@ use std::{
 };
 
 const KEYS: [&str; 2] = ["a", "b"];
+/// Enough that some read meets a process in the short time in which it is cut off.
+const READERS_PER_KEY: usize = 2;
 const TTL: Duration = Duration::from_secs(20);
 /// When the processes stop their caches, which read their log several times a second.
 const END: Duration = Duration::from_secs(200);
@@ -52,6 +54,7 @@ impl Block for Cached {
     const SEEDS: u64 = 50;
     const SOMETIMES: &'static [&'static str] = &["a hit", "a write back", "a write through"];
     const CLAIMS_WORK: bool = false;
+    const FAVOURS_OUTAGES: bool = true;
 
     fn begin(model: &Arc<Model>) -> Arc<Self> {
         let world = Arc::clone(&model.judge) as Arc<dyn World>;
@@ -66,7 +69,9 @@ impl Block for Cached {
 
         for key in 0..KEYS.len() {
             model.spawn(Duration::ZERO, Arc::clone(&own).writer(key));
-            model.spawn(Duration::ZERO, Arc::clone(&own).reader(key));
+            for _ in 0..READERS_PER_KEY {
+                model.spawn(Duration::ZERO, Arc::clone(&own).reader(key));
+            }
         }
         own
     }

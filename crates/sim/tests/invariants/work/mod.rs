@@ -47,6 +47,8 @@ trait Block: Send + Sync + Sized + 'static {
     const SOMETIMES: &'static [&'static str];
     /// Whether work is claimed before it starts, so that it outlasts an outage of the store.
     const CLAIMS_WORK: bool = true;
+    /// Whether half of all faults are to be outages of the store, beyond their usual share.
+    const FAVOURS_OUTAGES: bool = false;
 
     /// Draws the workload of a run, and [spawns](Model::spawn) its clients.
     fn begin(model: &Arc<Model>) -> Arc<Self>;

@@ -19,6 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 /// The excuse that a process is shutting down: it may keep work that it does not start.
 pub(super) const STOPPING: &str = "a process is stopping";
+/// The kind of fault in which the store cannot be reached.
+const OUTAGE: usize = 2;
 
 pub(super) fn run<B: Block>(seed: u64, findings: &Findings, with_lines: bool) -> Outcome {
     let run = Simulation::new(seed);
@@ -127,14 +129,15 @@ async fn strike<B: Block>(model: Arc<Model>, nodes: Vec<(Node, Link)>, store: No
     let node = model.chance(700).then_some(number);
     let hit = if node.is_some() { &nodes[number..=number] } else { &nodes[..] };
     let lasts = if model.chance(500) { model.between(lease / 2, 2 * lease) } else { model.time() };
-    match model.below(6) {
+    let kind = if B::FAVOURS_OUTAGES && model.chance(500) { OUTAGE } else { model.below(6) };
+    match kind {
         0 | 1 if !nodes[number].0.is_paused() => {
             ledger.fault("a pause", Fault::lasting(Some(number), lasts));
             nodes[number].0.pause();
             model.sleep(lasts).await;
             nodes[number].0.resume();
         }
-        2 => {
+        OUTAGE => {
             // Every process retries several times a second, which makes a long outage costly.
             let (trouble, lasts) = match model.chance(500) {
                 true => (Trouble::Refuses, lasts.min(12 * SECOND)),
