@@ -243,33 +243,28 @@ mod tests {
     /// Uses a separate shell, since other tests open files in this process.
     #[test]
     fn a_summary_changes_with_a_file_and_with_a_child() {
+        use std::io::{Read, Write};
+
+        // The shell reports each step, since it has further files open while it starts or redirects.
+        let steps =
+            "read go; echo; read go; exec 9</dev/null; echo; read go; sleep 60 & echo; read go";
         let mut shell = std::process::Command::new("sh")
-            .args(["-c", "read go; exec 9</dev/null; read go; sleep 60 & read go"])
+            .args(["-c", steps])
             .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
             .spawn()
             .unwrap();
         let root = i32::try_from(shell.id()).unwrap();
-        let until = |different: &dyn Fn() -> bool| {
-            while !different() {
-                std::thread::yield_now();
-            }
-        };
-        until(&|| super::name(root) == "sh");
-        let first = summary(root);
-        assert!(first.is_some());
-
-        let go = |shell: &mut std::process::Child| {
-            use std::io::Write;
+        let mut after_step = || {
             shell.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
+            shell.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            summary(root).unwrap()
         };
-        go(&mut shell);
-        until(&|| summary(root) != first);
+        let at_first = after_step();
+        let with_file = after_step();
+        assert_ne!(with_file, at_first);
+        assert_ne!(after_step(), with_file);
 
-        // The shell opens the file and then moves its descriptor; wait until that has settled.
-        until(&|| super::name(root) == "sh" && (0..200).all(|_| summary(root) == summary(root)));
-        let second = summary(root);
-        go(&mut shell);
-        until(&|| summary(root) != second);
         drop(shell.stdin.take());
         for pid in super::process_tree(root) {
             let _ = nix::sys::signal::kill(
