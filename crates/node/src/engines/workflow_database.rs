@@ -118,9 +118,10 @@ impl Database for WorkflowDatabase {
     fn claim(&self) -> BoxFuture<'_, Result<Opened, Refused>> {
         Box::pin(async {
             let name = holder_name();
-            // With the world of the main store, so that rows expire by the time that wrote them.
             let world = Arc::clone(self.main.world());
-            let opening = Box::pin(Postgres::open(Arc::clone(&self.connect), &name, world));
+            // Messages between stores wait for the clocks of their servers, by which a recovery to a point in time goes.
+            let connect = Arc::clone(&self.connect);
+            let opening = Box::pin(Postgres::open_with_server_time(connect, &name, world));
             match within(self.world(), self.after(CLAIM_TIMEOUT), opening).await {
                 Ok(Ok(engine)) => Ok(opened(engine)),
                 Ok(Err(error @ OpenError::InUse { .. })) => {
