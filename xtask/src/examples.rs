@@ -2,7 +2,7 @@
 //!
 //! Every folder `examples/NN-name` has a README with one `console` block: a `$ command` line and its expected output.
 //! The expected lines must appear on standard output in order, each within a line; standard error must show no error. A
-//! command that exits must succeed; a server is interrupted once it has printed every expected line.
+//! command that exits must succeed. Only `outrigger run` may go on serving; it is interrupted once it has printed every expected line.
 
 use crate::{components, go::Build, shell};
 use anyhow::{Context, Result, bail, ensure};
@@ -17,6 +17,9 @@ use std::{
 const SECONDS_MAX: u32 = 60;
 
 const TICK: Duration = Duration::from_millis(100);
+
+/// How long an app that has printed every expected line may take to exit, before it counts as a server.
+const TICKS_TO_EXIT: u32 = 20;
 
 pub(crate) fn run(binary: &Path, only: &[String]) -> Result<()> {
     folders(only)?.iter().try_for_each(|folder| run_one(binary, folder))
@@ -75,8 +78,9 @@ fn check(binary: &Path, folder: &Path) -> Result<()> {
     let mut program = Program(command.spawn()?);
     let printed =
         || Ok::<_, anyhow::Error>(fs::read_to_string(log)? + &fs::read_to_string(errors)?);
-    let ended = program.watch(log, &promise).with_context(|| printed().unwrap_or_default())?;
-    match ended {
+    let may_serve = line.starts_with("outrigger run ");
+    let ended = program.watch(log, &promise, may_serve);
+    match ended.with_context(|| printed().unwrap_or_default())? {
         Some(status) => ensure!(status.success(), "ended with {status}\n{}", printed()?),
         None => program.interrupt().with_context(|| printed().unwrap_or_default())?,
     }
@@ -96,15 +100,15 @@ fn tells_error(errors: &str) -> bool {
 struct Program(Child);
 
 impl Program {
-    /// Waits up to a minute until the program exits or has printed every expected line.
-    fn watch(&mut self, log: &Path, promise: &str) -> Result<Option<ExitStatus>> {
+    /// Waits up to a minute until the program exits or, if it `may_serve`, has printed every expected line.
+    /// Any other program is left to stop its servers and delete its files, which is slow on a busy machine.
+    fn watch(&mut self, log: &Path, promise: &str, may_serve: bool) -> Result<Option<ExitStatus>> {
         for _ in 0..SECONDS_MAX * 10 {
             if let Some(status) = self.0.try_wait()? {
                 return Ok(Some(status));
             }
-            if compare(promise, &fs::read_to_string(log)?).is_ok() {
-                // Give the program time to exit before it is interrupted.
-                return self.wait(20);
+            if may_serve && compare(promise, &fs::read_to_string(log)?).is_ok() {
+                return self.wait(TICKS_TO_EXIT);
             }
             std::thread::sleep(TICK);
         }
