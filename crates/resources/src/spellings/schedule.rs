@@ -155,11 +155,13 @@ impl Schedule {
 }
 
 /// The fields of a schedule, with what cron libraries read in different ways spelled out. `?` and `*` become `*/1`, which
-/// may stand in a list. And `1/2` as a day of the week ends on Saturday.
+/// may stand in a list. A stray comma is dropped. And `1/2` as a day of the week ends on Saturday.
 fn plain_fields(text: &str) -> Vec<String> {
     let plain = |field: &str| {
-        let entries = field.split(',').map(|entry| if entry == "*" { "*/1" } else { entry });
-        entries.collect::<Vec<_>>().join(",")
+        let entries = field.split(',').filter(|entry| !entry.is_empty());
+        let entries = Vec::from_iter(entries.map(|entry| if entry == "*" { "*/1" } else { entry }));
+        // A field of commas stays, so that it is refused and the next does not take its place.
+        if entries.is_empty() { field.to_owned() } else { entries.join(",") }
     };
     let mut fields: Vec<String> = text.replace('?', "*").split_whitespace().map(plain).collect();
     let until_saturday = |days: &str| match days.split_once('/') {
@@ -261,6 +263,8 @@ mod tests {
             ("TZ=UTC 0 0 */1 * MON", "2026-12-28T00:00:00Z"),
             ("TZ=UTC ? ? ? ? ? ?", "2026-12-24T03:41:40Z"),
             ("TZ=UTC ?/20 ? * * *", "2026-12-24T04:00:00Z"),
+            ("TZ=UTC 0 9,17, * * *", "2026-12-24T09:00:00Z"),
+            ("TZ=UTC ,5,,50 * * * ,4", "2026-12-24T03:50:00Z"),
             ("TZ=UTC 1,* * * * *", "2026-12-24T03:42:00Z"),
             ("TZ=UTC 0 0 1,* * MON", "2026-12-28T00:00:00Z"),
             ("TZ=UTC 0 0 1 * ?,5", "2027-01-01T00:00:00Z"),
