@@ -116,8 +116,7 @@ fn too_large_bodies_and_heads() -> Result<()> {
     let five_mebibytes = vec![b'x'; 5 << 20];
     let answer = send(port, "POST", "/v1.0/publish/pubsub/t", &[], &five_mebibytes);
     ensure!(is_refused(&answer, &[413]), "a large body: {answer:?}");
-    // hyper checks the limit between reads, and its buffer may have grown to twice that.
-    let header = "x".repeat(128 << 10);
+    let header = "x".repeat(64 << 10);
     let answer = send(port, "GET", "/v1.0/metadata", &[("x-large", &header)], b"");
     ensure!(is_refused(&answer, &[431, 400]), "a large header: {answer:?}");
     let many: Vec<(String, String)> =

@@ -70,6 +70,11 @@ pub(super) struct Limits {
 }
 
 impl Limits {
+    /// Bytes of a head over HTTP/1.1, where hyper allows no lower limit than 8 KiB.
+    pub(super) fn http1_head_bytes(self) -> usize {
+        self.header_bytes.max(8 * 1024)
+    }
+
     pub(super) fn of(host: &Host) -> Self {
         let settings = &host.settings;
         Self {
@@ -93,7 +98,7 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
         .header_read_timeout(None)
         // `timeouts` decides when a half-closed client counts as gone.
         .half_close(false)
-        .max_buf_size(limits.header_bytes.max(8 * 1024));
+        .max_buf_size(limits.http1_head_bytes());
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -184,6 +184,7 @@ pub fn serve_grpc(
 struct Server {
     world: Arc<dyn World>,
     drain: Duration,
+    head_bytes_max: usize,
     permits: Arc<Semaphore>,
     open: TaskTracker,
     shutdown: Arc<ShutdownSignal>,
@@ -211,12 +212,24 @@ impl Server {
     fn new(world: Arc<dyn World>, drain: Duration, limits: Limits) -> Self {
         let permits = limits.connections.clamp(1, Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(permits));
-        Self { world, drain, permits, open: TaskTracker::new(), shutdown: Arc::default() }
+        Self {
+            world,
+            drain,
+            head_bytes_max: limits.http1_head_bytes(),
+            permits,
+            open: TaskTracker::new(),
+            shutdown: Arc::default(),
+        }
     }
 
     fn web_server(&self, builder: Builder) -> Arc<WebServer> {
         let world = Arc::clone(&self.world);
-        Arc::new(WebServer { builder, world, shutdown: Arc::clone(&self.shutdown) })
+        Arc::new(WebServer {
+            builder,
+            head_bytes_max: self.head_bytes_max,
+            world,
+            shutdown: Arc::clone(&self.shutdown),
+        })
     }
 
     /// Serves HTTP/1.1 and HTTP/2 without TLS until `stop`, then drains.

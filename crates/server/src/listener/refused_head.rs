@@ -1,20 +1,39 @@
 //! Error responses for requests that cannot be parsed: too many headers, too long a head, not HTTP.
 //!
 //! hyper refuses these by itself, with a bare status, before any handler sees them. Here that response gets the error code
-//! and remedy that all other errors have.
+//! and remedy that all other errors have. But it checks the size only between reads, so a head of up to twice the limit can get past it.
 
 use crate::{
     errors::{Entry, Fault, catalogue},
     names,
 };
+use http::{Request, Response, Version};
+use outrigger_calls::Body;
+use outrigger_kernel::BoxFuture;
 
+const TOO_LARGE: &str = "the request has too large a head";
 /// The headers with which hyper's own error responses begin, and no other response.
 const BARE: &str = "\r\nconnection: close\r\ncontent-length: 0\r\n";
+
+/// Whether the target and the headers of an HTTP/1.1 request have more than `bytes_max`. The limit of HTTP/2 is exact already.
+pub(super) fn is_too_large<B>(request: &Request<B>, bytes_max: usize) -> bool {
+    if request.version() == Version::HTTP_2 {
+        return false;
+    }
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    target + headers.sum::<usize>() > bytes_max
+}
+
+/// The handler of a request that [is too large](is_too_large).
+pub(super) fn refuse_head(_request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    Box::pin(async { Fault::new(&catalogue::HEAD_TOO_LARGE, TOO_LARGE).into_reply() })
+}
 
 /// The replacement for one of hyper's own error responses; `None` for any other response.
 pub(super) fn replace_bare_error(response: &[u8]) -> Option<Vec<u8>> {
     let (entry, message): (&'static Entry, _) = match response.get(..13)? {
-        b"HTTP/1.1 431 " => (&catalogue::HEAD_TOO_LARGE, "the request has too large a head"),
+        b"HTTP/1.1 431 " => (&catalogue::HEAD_TOO_LARGE, TOO_LARGE),
         b"HTTP/1.1 414 " => (&catalogue::HEAD_TOO_LARGE, "the request has too long a path"),
         b"HTTP/1.1 400 " => (&catalogue::MALFORMED_REQUEST, "the request is not valid HTTP"),
         _ => return None,

@@ -6,6 +6,7 @@ use super::{
     connection::{Builder, serve_until_end, service, until_cut},
     early_response::{announce_close, announcing_close},
     fast_path::{FastPath, Handler},
+    refused_head::{is_too_large, refuse_head},
     timeouts::{RequestCount, TimeoutStream},
 };
 use futures_util::FutureExt;
@@ -19,6 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// What the connections of one listener share.
 pub(super) struct WebServer {
     pub(super) builder: Builder,
+    /// Over HTTP/1.1.
+    pub(super) head_bytes_max: usize,
     pub(super) world: Arc<dyn World>,
     pub(super) shutdown: Arc<ShutdownSignal>,
 }
@@ -51,10 +54,13 @@ impl WebServer {
         handler: Box<Handler>,
     ) -> BoxFuture<'static, ()> {
         let shutdown = Arc::clone(&self.shutdown);
+        let head_bytes_max = self.head_bytes_max;
         let answer = move |request: Request<Incoming>| {
             // hyper learns of a drain only after it has read the request that it takes over.
             let is_last = request.version() == Version::HTTP_11 && shutdown.has_begun();
-            announcing_close(request, &*handler).map(move |mut response| {
+            let is_refused = is_too_large(&request, head_bytes_max);
+            let handler: &Handler = if is_refused { &refuse_head } else { &*handler };
+            announcing_close(request, handler).map(move |mut response| {
                 if is_last {
                     announce_close(&mut response);
                 }

@@ -39,7 +39,12 @@ const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 
 fn web_server() -> Arc<WebServer> {
     let world: Arc<dyn World> = SimWorld::new(1);
-    Arc::new(WebServer { builder: builder(&world, LIMITS), world, shutdown: Arc::default() })
+    Arc::new(WebServer {
+        builder: builder(&world, LIMITS),
+        head_bytes_max: LIMITS.http1_head_bytes(),
+        world,
+        shutdown: Arc::default(),
+    })
 }
 
 fn connect(web: &Arc<WebServer>, handler: Box<Handler>) -> DuplexStream {
