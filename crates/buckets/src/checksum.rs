@@ -11,7 +11,7 @@ use object_store::{
     aws::{AwsAuthorizer, AwsCredentialProvider},
     client::HttpRequest,
 };
-use outrigger_calls::BoxError;
+use outrigger_calls::{BoxError, header_value};
 
 const CONTENT_MD5: &str = "content-md5";
 /// The hash of the payload that the signature covers, in hexadecimal digits, or `UNSIGNED-PAYLOAD`.
@@ -44,7 +44,7 @@ impl Checksums {
                 md5.update(bytes);
             }
         }
-        let checksum = HeaderValue::try_from(BASE64_STANDARD.encode(md5.finalize()))?;
+        let checksum = header_value(BASE64_STANDARD.encode(md5.finalize()))?;
         request.headers_mut().insert(CONTENT_MD5, checksum);
 
         let credential = self.credentials.get_credential().await?;

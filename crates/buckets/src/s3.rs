@@ -1,8 +1,8 @@
 //! Clients of S3, and the ways in which AWS gives credentials to a workload.
 
 use crate::{Buckets, OpenError, checksum::Checksums, retries};
-use http::HeaderValue;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredentialProvider};
+use outrigger_calls::header_value;
 
 /// The region of a location that names none, as in the tools of AWS.
 const DEFAULT_REGION: &str = "us-east-1";
@@ -28,7 +28,7 @@ impl Buckets {
             && s3.get_config_value(&Key::ContainerAuthorizationTokenFile).is_none()
         {
             let token = self.variable("aws_container_authorization_token");
-            let token = token.and_then(|token| HeaderValue::from_str(token).ok());
+            let token = token.and_then(|token| header_value(token).ok());
             transport = transport.with_container_token(&url, token);
             s3 = s3.with_config(Key::ContainerAuthorizationTokenFile, EMPTY_FILE);
         }

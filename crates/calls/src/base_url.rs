@@ -1,6 +1,6 @@
 //! [`Base`]: the URL of an external service, to which the paths of calls are appended.
 
-use crate::{BadPath, CallError};
+use crate::{BadPath, CallError, header_value::header_value};
 use http::{HeaderValue, Uri};
 
 /// The part of a URL that paths are appended to: scheme, host, port, and perhaps a path of its own.
@@ -60,8 +60,7 @@ impl Base {
         let scheme = if https { "https" } else { "http" };
         let host_and_port = authority.as_str().to_ascii_lowercase();
         let root = format!("{scheme}://{host_and_port}");
-        let value =
-            HeaderValue::try_from(host_and_port).map_err(|_| bad("the host is not valid"))?;
+        let value = header_value(host_and_port).map_err(|_| bad("the host is not valid"))?;
         let path_start = root.len();
         Ok(Self { text: root + path, https, host, port, authority: value, path_start, login })
     }

@@ -11,6 +11,7 @@
 
 use crate::{
     Body, CallError,
+    header_value::header_value,
     http_client::Outgoing,
     marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
 };
@@ -147,7 +148,7 @@ impl CallerLimits {
         let decision = limiter.decide(&key.each_ref().map(|part| &**part), 1, now);
         if decision.allowed {
             let values = [quota.field(target).to_string(), decision.field(target).to_string()];
-            return Ok(Some(RateLimitHeaders(values.map(|text| HeaderValue::try_from(text).ok()))));
+            return Ok(Some(RateLimitHeaders(values.map(|text| header_value(text).ok()))));
         }
 
         if let Some(watch) = watch {

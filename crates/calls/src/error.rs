@@ -6,6 +6,7 @@
 use crate::{
     BadPath, BoxError, Refusal,
     grpc_wire::Code,
+    header_value::header_value,
     marks::{RATE_LIMIT, RATE_LIMIT_POLICY, RETRY},
     without_secrets,
 };
@@ -261,7 +262,7 @@ impl CallError {
     pub fn advice(&self) -> Vec<(HeaderName, HeaderValue)> {
         let mut advice = Vec::new();
         let mut add = |name: HeaderName, text: String| {
-            advice.extend(HeaderValue::try_from(text).map(|value| (name, value)));
+            advice.extend(header_value(text).map(|value| (name, value)));
         };
         match self {
             Self::Tried { .. } => add(RETRY, "no".to_owned()),

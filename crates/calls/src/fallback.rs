@@ -2,6 +2,7 @@
 
 use crate::{
     Body, CanonicalPath, body, grpc_wire,
+    header_value::header_value,
     http_client::is_grpc,
     marks::DEGRADED,
     outcome::{CallKind, grpc_class},
@@ -123,7 +124,7 @@ impl StaticAnswer {
 
 /// Marks a response as degraded; `how` says where it came from.
 pub(crate) fn mark(response: &mut Response<Body>, how: &str) {
-    let how = HeaderValue::try_from(how).unwrap_or(HeaderValue::from_static("fallback"));
+    let how = header_value(how).unwrap_or(HeaderValue::from_static("fallback"));
     response.headers_mut().insert(DEGRADED, how);
 }
 

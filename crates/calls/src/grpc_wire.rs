@@ -1,6 +1,6 @@
 //! What gRPC adds to HTTP/2: status codes, timeouts and the framing of messages.
 
-use crate::{Body, body};
+use crate::{Body, body, header_value::header_value};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -87,7 +87,7 @@ pub fn refusal(code: Code, message: &str) -> Response<Body> {
 pub(crate) fn put_status(headers: &mut HeaderMap, code: Code, message: &str) {
     headers.insert(GRPC_STATUS, HeaderValue::from(u16::from(code.number())));
     let encoded = utf8_percent_encode(message, MESSAGE_ESCAPES).to_string();
-    if let Ok(value) = HeaderValue::try_from(encoded) {
+    if let Ok(value) = header_value(encoded) {
         headers.insert(GRPC_MESSAGE, value);
     }
 }
@@ -124,7 +124,7 @@ pub fn format_timeout(timeout: Duration) -> HeaderValue {
     ];
     let fits = units.into_iter().find(|(count, _)| *count <= COUNT_MAX).unwrap_or((COUNT_MAX, 'H'));
     let text = format!("{}{}", fits.0, fits.1);
-    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("1H"))
+    header_value(text).unwrap_or_else(|_| HeaderValue::from_static("1H"))
 }
 
 /// The headers and trailers of a successful response.

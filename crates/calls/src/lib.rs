@@ -61,6 +61,7 @@ mod fallback;
 mod fault_injection;
 mod grpc_error;
 mod grpc_wire;
+mod header_value;
 pub mod http1_wire;
 mod http_client;
 pub mod identity;
@@ -101,6 +102,7 @@ pub use directory::{
 pub use error::{CallError, Phase};
 pub use fallback::{CallFallback, FallbackSettings, GrpcFallback, StaticAnswer, is_switched_off};
 pub use fault_injection::{FaultInjection, FaultSettings};
+pub use header_value::header_value;
 pub use http_client::{
     AddressScope, BadTls, BodyError, ClientTls, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer,
     REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, TcpHost, Timeouts, Trust, is_hop_by_hop,

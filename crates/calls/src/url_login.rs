@@ -1,5 +1,6 @@
 //! The login in `http://user:password@host`. It is taken out of a URL when that is read, so that no later message can quote it.
 
+use crate::header_value::header_value;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::HeaderValue;
 use percent_encoding::percent_decode_str;
@@ -35,8 +36,7 @@ fn basic(login: &str) -> Option<HeaderValue> {
     if !login.contains(':') {
         credentials.push(b':');
     }
-    let mut value =
-        HeaderValue::try_from(format!("Basic {}", BASE64_STANDARD.encode(&credentials))).ok()?;
+    let mut value = header_value(format!("Basic {}", BASE64_STANDARD.encode(&credentials))).ok()?;
     value.set_sensitive(true);
     Some(value)
 }

@@ -159,7 +159,8 @@ impl Client {
             };
             let token = self.token.as_deref().map(|token| ("dapr-api-token", token));
             for (name, value) in headers.iter().copied().chain(token) {
-                request = request.header(name, value);
+                // As text, it could only be ASCII.
+                request = request.header(name, value.as_bytes());
             }
 
             let request = request.body(Full::new(body)).map_err(|error| {

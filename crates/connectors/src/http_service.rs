@@ -12,6 +12,7 @@ use http::{
 use outrigger_bindings::{BindingError, Metadata, Output, Request, Response};
 use outrigger_calls::{
     Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
+    header_value,
 };
 use outrigger_kernel::{BoxFuture, Deadline, World};
 use outrigger_resources::{Issue, Settings, spellings};
@@ -44,7 +45,7 @@ impl HttpService {
         let name = settings.text("securityTokenHeader").map(HeaderName::try_from).transpose();
         let name =
             name.map_err(|_| settings.malformed("securityTokenHeader", "a header's name"))?;
-        let token = settings.text("securityToken").map(HeaderValue::try_from).transpose();
+        let token = settings.text("securityToken").map(header_value).transpose();
         let mut token =
             token.map_err(|_| settings.malformed("securityToken", "text that fits in a header"))?;
         token.iter_mut().for_each(|token| token.set_sensitive(true));
@@ -126,9 +127,7 @@ impl HttpService {
         let entries = metadata.iter().filter(|(name, _)| is_header(name));
         let trace = metadata.iter().filter(|(name, _)| TRACE.contains(&name.as_str()));
         for (name, value) in entries.chain(trace) {
-            if let (Ok(name), Ok(value)) =
-                (HeaderName::try_from(name), HeaderValue::try_from(value))
-            {
+            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), header_value(value)) {
                 headers.insert(name, value);
             }
         }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, response::Parts};
 use outrigger_calls::{
     Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
+    header_value,
 };
 use outrigger_kernel::{Deadline, World};
 use outrigger_resilience::{LoopBackoff, Pushback};
@@ -159,7 +160,7 @@ impl JsonService {
         target: &str,
         (name, token): (HeaderName, &str),
     ) -> Result<(Parts, Bytes), ServiceError> {
-        let mut token = HeaderValue::from_str(token).map_err(|_| ServiceError::InvalidToken)?;
+        let mut token = header_value(token).map_err(|_| ServiceError::InvalidToken)?;
         token.set_sensitive(true);
         *request.uri_mut() =
             target.parse::<Uri>().map_err(|_| ServiceError::InvalidPath(target.to_owned()))?;

@@ -6,7 +6,7 @@ use futures_util::{Stream, StreamExt as _};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::StreamBody;
-use outrigger_calls::{Body, body};
+use outrigger_calls::{Body, body, header_value};
 use std::convert::Infallible;
 
 /// An HTTP response.
@@ -50,7 +50,7 @@ pub fn streamed(
 
 /// Sets a header, unless `value` is not a valid header value.
 pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = header_value(value) {
         reply.headers_mut().insert(name, value);
     }
 }
@@ -59,8 +59,8 @@ pub fn set_header(reply: &mut Reply, name: HeaderName, value: &str) {
 pub fn data(content: Bytes, content_type: Option<&str>) -> Reply {
     // The default needs no copy.
     let other_type = content_type.filter(|text| *text != names::JSON);
-    let header_value = other_type.and_then(|text| HeaderValue::from_str(text).ok());
-    reply(StatusCode::OK, header_value.unwrap_or(HeaderValue::from_static(names::JSON)), content)
+    let other_type = other_type.and_then(|text| header_value(text).ok());
+    reply(StatusCode::OK, other_type.unwrap_or(HeaderValue::from_static(names::JSON)), content)
 }
 
 /// Smaller bodies are not counted: the number of connections bounds them.

@@ -4,8 +4,8 @@
 //! their apps may rely on all claims. So claims are left out only for a backend that has refused a head of that size.
 
 use crate::identity::Identity;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use outrigger_calls::marks;
+use http::{HeaderMap, HeaderName, StatusCode, header};
+use outrigger_calls::{header_value, marks};
 use outrigger_server::http::Reply;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -73,7 +73,7 @@ impl Shortened {
         let names = omitted.keys().cloned().reduce(|all, next| format!("{all}, {next}"))?;
         let mut headers = headers.clone();
         Identity::of(kept.into()).write_to(&mut headers);
-        headers.insert(OMITTED, HeaderValue::try_from(names).ok()?);
+        headers.insert(OMITTED, header_value(names).ok()?);
         Some(Self { headers, full_bytes })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::api::RUNTIME_PREFIX;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use outrigger_calls::remove_headers;
+use outrigger_calls::{header_value, remove_headers};
 use outrigger_server::Client;
 use std::{net::IpAddr, str::FromStr};
 
@@ -186,7 +186,7 @@ fn follow_chain(
     let chain = if chain.is_empty() {
         client.address_text.clone()
     } else {
-        HeaderValue::try_from(format!("{chain}{}", client.address))
+        header_value(format!("{chain}{}", client.address))
             .unwrap_or(HeaderValue::from_static("unknown"))
     };
     (address, chain)

@@ -23,5 +23,5 @@ pub(crate) fn header_name(name: &str) -> Result<HeaderName, HeaderError> {
 }
 
 pub(crate) fn header_value(text: &str) -> Result<HeaderValue, HeaderError> {
-    HeaderValue::try_from(text).map_err(|_| HeaderError::Value(text.to_owned()))
+    outrigger_calls::header_value(text).map_err(|_| HeaderError::Value(text.to_owned()))
 }

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{HeaderMap, HeaderValue};
-use outrigger_calls::marks;
+use outrigger_calls::{header_value, marks};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde_json::Value;
 
@@ -19,8 +19,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn of(claims: Value) -> Self {
-        let value =
-            |text: String| HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""));
+        let value = |text: String| header_value(text).unwrap_or(HeaderValue::from_static(""));
         let subject = claims["sub"].as_str().map_or_else(
             || claims.get("sub").map(Value::to_string).unwrap_or_default(),
             str::to_owned,

@@ -2,7 +2,7 @@
 
 use crate::api::codes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
-use outrigger_calls::{CallError, grpc};
+use outrigger_calls::{CallError, grpc, header_value};
 use outrigger_kernel::Kind;
 use outrigger_server::{
     errors::Entry,
@@ -38,7 +38,7 @@ impl Refusal {
     }
 
     pub(crate) fn header(mut self, name: HeaderName, value: impl ToString) -> Self {
-        self.headers.extend(HeaderValue::try_from(value.to_string()).map(|value| (name, value)));
+        self.headers.extend(header_value(value.to_string()).map(|value| (name, value)));
         self
     }
 

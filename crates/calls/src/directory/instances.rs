@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     AppChannel, AppProtocol, CallError,
+    header_value::header_value,
     identity::RequestIdentity,
     marks::{self, SessionInstance},
     opaque::Opaque,
@@ -93,7 +94,7 @@ impl Instances {
         let channels: Box<[_]> = members.iter().map(|member| Arc::clone(&member.channel)).collect();
         Self {
             app_id: app_id.to_owned(),
-            app_id_header: HeaderValue::from_str(app_id).ok(),
+            app_id_header: header_value(app_id).ok(),
             namespace: namespace.to_owned(),
             has_peers: channels.iter().any(|channel| channel.is_peer()),
             members: members.into(),

@@ -6,7 +6,7 @@ use super::{
     stream::{CountedStream, Socket, Transport},
     tls::Security,
 };
-use crate::{CallError, Phase};
+use crate::{CallError, Phase, header_value::header_value};
 use futures_util::FutureExt;
 use http::HeaderValue;
 use outrigger_kernel::{Deadline, World, within};
@@ -127,8 +127,9 @@ impl Connector {
     pub(crate) fn authority(&self) -> HeaderValue {
         match &self.address {
             Address::External { authority, .. } => authority.clone(),
-            Address::Host(_) => HeaderValue::try_from(&*self.name)
-                .unwrap_or_else(|_| HeaderValue::from_static("localhost")),
+            Address::Host(_) => {
+                header_value(&*self.name).unwrap_or_else(|_| HeaderValue::from_static("localhost"))
+            }
             Address::Socket(_) | Address::Tunnel(_) => HeaderValue::from_static("localhost"),
         }
     }

@@ -17,6 +17,7 @@
 use super::{AccessQuery, Invoker, attempts::Terms, policy::CallPolicy};
 use crate::{
     Body, CallError, Phase, Timeouts, body,
+    header_value::header_value,
     http_client::{Outgoing, Upload},
     marks::DEGRADED,
     outbound::is_redirected,
@@ -327,7 +328,7 @@ impl Invoker {
 
 /// Appends this cache's entry to `Cache-Status`.
 fn add_cache_status(response: &mut Response<Body>, what: &str) {
-    if let Ok(value) = HeaderValue::try_from(format!("outrigger; {what}")) {
+    if let Ok(value) = header_value(format!("outrigger; {what}")) {
         response.headers_mut().append(CACHE_STATUS, value);
     }
 }

@@ -1,6 +1,9 @@
 //! The headers of a forwarded request: the forwarding headers and other edits.
 
-use crate::{RareHeaders, http_client::Outgoing, identity, remove_headers, strip_hop_by_hop};
+use crate::{
+    RareHeaders, header_value::header_value, http_client::Outgoing, identity, remove_headers,
+    strip_hop_by_hop,
+};
 use http::{HeaderName, HeaderValue, header::FORWARDED};
 use outrigger_resilience::header;
 use std::net::IpAddr;
@@ -32,7 +35,7 @@ impl Forwarding {
         let host = Some(host).filter(|host| host_plain && !host.is_empty());
         let named = host.map(|host| format!(";host={host}")).unwrap_or_default();
         let value = |text: String| {
-            HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
+            header_value(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
         };
         Self {
             address: value(address.to_string()),

@@ -18,9 +18,10 @@ use crate::{
     directory::{Requirements, Try},
     fault_injection,
     grpc_wire::GRPC_TIMEOUT,
+    header_value::header_value,
     http_client::Outgoing,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http::{HeaderMap, HeaderName, Response};
 use outrigger_kernel::{Deadline, Mono, World};
 use outrigger_resilience::{
     Attempt, BalanceSettings, Breaker, Breakers, CallContext, FaultPlan, Forced, Headers,
@@ -380,7 +381,7 @@ pub(crate) fn write_context(
         if name == GRPC_TIMEOUT && !headers.contains_key(&name) {
             return;
         }
-        if let Ok(value) = HeaderValue::try_from(value.to_string()) {
+        if let Ok(value) = header_value(value.to_string()) {
             headers.insert(name, value);
         }
     });

@@ -3,6 +3,7 @@
 use crate::{
     AppProtocol, Body, CallError, RETRY, body, grpc_error,
     grpc_wire::Code,
+    header_value::header_value,
     marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
@@ -89,7 +90,7 @@ pub(crate) fn joined(parts: &[&str]) -> HeaderValue {
         text.push('/');
     }
     text.pop();
-    HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static(""))
+    header_value(text).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 /// Splits a header value made by [`joined`]; `None` if the header is absent.
@@ -136,7 +137,7 @@ pub(crate) fn refusal(error: &CallError) -> Response<Body> {
     let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::BAD_GATEWAY;
-    if let Ok(verdict) = HeaderValue::try_from(verdict) {
+    if let Ok(verdict) = header_value(verdict) {
         answer.headers_mut().insert(REFUSED, verdict);
     }
 

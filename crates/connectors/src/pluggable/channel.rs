@@ -7,6 +7,7 @@ use hyper::{
     client::conn::http2::{Builder, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use outrigger_calls::header_value;
 use outrigger_kernel::{BoxFuture, World};
 use std::{
     fmt, io,
@@ -60,7 +61,7 @@ impl Channel {
 
         // A name that is no valid header value is sent empty.
         let headers = headers.iter().map(|&(name, value)| {
-            let value = HeaderValue::from_str(value).unwrap_or(HeaderValue::from_static(""));
+            let value = header_value(value).unwrap_or(HeaderValue::from_static(""));
             (HeaderName::from_static(name), value)
         });
         Ok(Self { sender, headers: headers.collect() })

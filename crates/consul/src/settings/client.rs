@@ -3,7 +3,7 @@
 use super::fields::{Fields, SettingsError};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::HeaderValue;
-use outrigger_calls::Base;
+use outrigger_calls::{Base, header_value};
 use outrigger_command::Environment;
 use outrigger_resources::spellings::{self, url::query_value};
 use std::{net::SocketAddr, path::PathBuf};
@@ -67,7 +67,7 @@ impl ClientSettings {
 
 /// A header value that `Debug` does not show; `None` if no header can have `text`.
 pub(crate) fn secret(text: &str) -> Option<HeaderValue> {
-    let mut value = HeaderValue::try_from(text.trim()).ok()?;
+    let mut value = header_value(text.trim()).ok()?;
     value.set_sensitive(true);
     Some(value)
 }

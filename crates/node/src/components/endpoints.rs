@@ -1,9 +1,10 @@
 //! Builds named HTTP endpoints (external services) from their resource documents.
 
 use super::{Builder, references::wanted};
-use http::{HeaderName, HeaderValue};
+use http::HeaderName;
 use outrigger_calls::{
     Base, ClientTls, ConnectionLimits, HttpEndpoint, ServiceLocation, discovery::FixedList,
+    header_value,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resources::EndpointRecords;
@@ -29,7 +30,7 @@ impl Builder<'_> {
         let (values, mut issues) = outrigger_resources::resolve_headers(endpoint, &secrets, &env);
         for (header, value) in values {
             let header = HeaderName::try_from(&header).map_err(|error| wrong(&error))?;
-            headers.push((header, HeaderValue::try_from(&value).map_err(|error| wrong(&error))?));
+            headers.push((header, header_value(&value).map_err(|error| wrong(&error))?));
         }
 
         let base = Base::parse(&endpoint.base_url).map_err(|error| wrong(&error))?;

@@ -10,8 +10,8 @@ use crate::{
     workflow_stores::Proposal,
 };
 use futures_util::future::join_all;
-use http::{HeaderName, HeaderValue};
-use outrigger_calls::{AppChannel, AppTarget, ChannelSettings, Forwarding};
+use http::HeaderName;
+use outrigger_calls::{AppChannel, AppTarget, ChannelSettings, Forwarding, header_value};
 use outrigger_changes::{Occasion, ping, review};
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_kernel::{AppName, World};
@@ -154,7 +154,7 @@ fn channel(
     let target = AppTarget { protocol, host: app.address.clone(), port, socket: None };
     let mut headers = Vec::new();
     if let Some(token) = token {
-        let value = HeaderValue::try_from(token).map_err(|_| {
+        let value = header_value(token).map_err(|_| {
             Failure::new("OUTR-0001", Exit::Usage, "APP_API_TOKEN cannot be sent in a header")
         })?;
         headers.push((HeaderName::from_static("dapr-api-token"), value));

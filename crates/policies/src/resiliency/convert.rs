@@ -1,9 +1,10 @@
 //! Converts single policies, as a resource has them, into the settings of `calls` and `resilience`.
 
 use crate::breaker_condition;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, StatusCode};
 use outrigger_calls::{
-    FallbackSettings, GrpcFallback, HttpCacheSettings, LimitKey, StaticAnswer, StickyBy, grpc::Code,
+    FallbackSettings, GrpcFallback, HttpCacheSettings, LimitKey, StaticAnswer, StickyBy,
+    grpc::Code, header_value,
 };
 use outrigger_command::failure::{Exit, Failure};
 use outrigger_resilience::{BreakerSettings, Step, cache::StoreBounds};
@@ -71,7 +72,7 @@ pub(super) fn fallback(policy: &FallbackPolicy) -> Result<FallbackSettings, http
     if let Some(answer) = &policy.answer {
         let mut headers = HeaderMap::new();
         for (name, value) in &answer.headers {
-            headers.insert(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
+            headers.insert(HeaderName::try_from(name)?, header_value(value)?);
         }
         let status = StatusCode::from_u16(answer.status)?;
         let body = answer.body.clone().into();

@@ -14,9 +14,9 @@ use crate::{
     trace::SpanStatus,
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use outrigger_calls::{
-    BadPath, CallError, CanonicalPath, Invocation, Timeouts, body, grpc as proxy_grpc,
+    BadPath, CallError, CanonicalPath, Invocation, Timeouts, body, grpc as proxy_grpc, header_value,
 };
 use outrigger_proto::{
     common::v1::{self as common, http_extension::Verb},
@@ -138,7 +138,7 @@ async fn to_http(
         verb => Method::from_bytes(verb.as_str_name().as_bytes()).unwrap_or(Method::POST),
     };
     let content_type = app_grpc::content_type(&message.content_type, message.data.as_ref());
-    if let Some(Ok(content_type)) = content_type.map(HeaderValue::from_str) {
+    if let Some(Ok(content_type)) = content_type.map(header_value) {
         headers.insert(header::CONTENT_TYPE, content_type);
     }
 

@@ -2,7 +2,7 @@
 
 use super::HostParts;
 use http::HeaderValue;
-use outrigger_calls::{Caller, Forwarding};
+use outrigger_calls::{Caller, Forwarding, header_value};
 use outrigger_kernel::namespace_or_default;
 
 /// The identity of an app towards the apps it calls.
@@ -21,9 +21,8 @@ impl CallerIdentity {
         let trust_domain = parts.configuration.access_control.trust_domain.clone();
 
         // Ids come from the command line and are plain; one that is not a valid header value becomes empty.
-        let value = |text: &str| {
-            HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
-        };
+        let value =
+            |text: &str| header_value(text).unwrap_or_else(|_| HeaderValue::from_static(""));
         Self {
             headers: [value(&parts.app_id), value(&namespace)],
             caller: Caller {

@@ -11,6 +11,7 @@ use crate::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::HeaderValue;
+use outrigger_calls::header_value;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::Space;
 use outrigger_work::idempotency::Receipt;
@@ -22,7 +23,7 @@ const PREFIX: &str = "outrigger-call-";
 pub(super) fn id_of(entry: &[u8], meaning: &[u8]) -> HeaderValue {
     let hash = &entry[entry.len() - DIGEST_BYTES..];
     let id = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([hash, meaning].concat()));
-    HeaderValue::try_from(id).expect("Base64 is valid in a header")
+    header_value(id).expect("Base64 is valid in a header")
 }
 
 /// The call that an inbox id names.

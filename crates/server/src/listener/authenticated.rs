@@ -2,8 +2,8 @@
 //! certificate's, and extracts the operation for the access list.
 
 use crate::names;
-use http::{HeaderMap, HeaderName, HeaderValue, Request};
-use outrigger_calls::{Body, CallError, PeerIdentity, body};
+use http::{HeaderMap, HeaderName, Request};
+use outrigger_calls::{Body, CallError, PeerIdentity, body, header_value};
 use outrigger_proto::common::v1::InvokeRequest;
 use prost::Message;
 
@@ -37,7 +37,7 @@ pub(super) fn set_identity_headers(headers: &mut HeaderMap, identity: &PeerIdent
         (names::CALLEE_APP_ID, &identity.app_id),
     ];
     for (name, value) in identity_headers {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = header_value(value) {
             headers.insert(HeaderName::from_static(name), value);
         }
     }

@@ -11,7 +11,7 @@ use crate::{Host, RareHeaders};
 use http::{HeaderValue, Request, Response, header::UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use outrigger_calls::{Body, body};
+use outrigger_calls::{Body, body, header_value};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use rustls::{ServerConfig, pki_types::CertificateDer};
 use std::{
@@ -168,7 +168,7 @@ async fn handshake(
         }
     }
 
-    let address_text = HeaderValue::try_from(address.to_string()).map_err(io::Error::other)?;
+    let address_text = header_value(address.to_string()).map_err(io::Error::other)?;
     let mut client =
         Client { address, address_text, tls_name: None, certificates: Vec::new(), _permit: permit };
     let Some(tls) = requests.tls() else { return Ok((Either::Left(socket), client)) };

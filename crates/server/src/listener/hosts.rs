@@ -19,10 +19,10 @@ use super::{
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::server::graceful::GracefulConnection;
-use outrigger_calls::{Body, Caller, PeerIdentity, Relay, body};
+use outrigger_calls::{Body, Caller, PeerIdentity, Relay, body, header_value};
 use outrigger_identity::{
     Authority, AuthorityError, ENROL_PATH, EnrolAnswer, EnrolRequest, HostCredential, Identity,
     MESSAGE_BYTES_MAX, Refused, Revocations, STORE, Workload, peer,
@@ -493,7 +493,7 @@ impl HostServer {
 #[must_use]
 pub fn refuse_host(refused: &Refused) -> Response<Body> {
     let mut answer = plain(StatusCode::FORBIDDEN, "This host is not admitted.\n");
-    if let Ok(reason) = HeaderValue::try_from(refused.explained()) {
+    if let Ok(reason) = header_value(refused.explained()) {
         answer.headers_mut().insert(REFUSAL_HEADER, reason);
     }
     answer

@@ -15,7 +15,7 @@ use crate::names;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::{rt::TokioIo, server::conn::auto::upgrade::downcast};
-use outrigger_calls::{Body, ProvenNamespace, Relay, app_namespace, body};
+use outrigger_calls::{Body, ProvenNamespace, Relay, app_namespace, body, header_value};
 use outrigger_kernel::{BoxFuture, World};
 use std::{sync::Arc, time::Duration};
 use tokio::net::UnixStream;
@@ -92,7 +92,7 @@ pub(super) fn prove_namespace(request: &mut Request<Incoming>, proven: &ProvenNa
     let headers = request.headers_mut();
     let names_caller = headers.remove(names::CALLER_NAMESPACE).is_some()
         || headers.contains_key(names::CALLER_APP_ID);
-    if names_caller && let Ok(namespace) = HeaderValue::from_str(app_namespace(&proven.0)) {
+    if names_caller && let Ok(namespace) = header_value(app_namespace(&proven.0)) {
         headers.insert(names::CALLER_NAMESPACE, namespace);
     }
     request.extensions_mut().insert(proven.clone());

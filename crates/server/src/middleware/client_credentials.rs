@@ -11,7 +11,7 @@ use crate::{
 };
 use arc_swap::ArcSwapOption;
 use http::{HeaderName, HeaderValue, Method, request::Parts};
-use outrigger_calls::ServiceUrl;
+use outrigger_calls::{ServiceUrl, header_value};
 use outrigger_kernel::Mono;
 use regex::Regex;
 use std::{sync::Arc, time::Duration};
@@ -130,7 +130,7 @@ impl ClientCredentials {
         let post = |headers, form| send(context, &self.url, Method::POST, headers, form);
         let granted = self.client.fetch(&*context.world, post).await;
         let granted = granted.map_err(ProviderError::NoToken)?;
-        let value = HeaderValue::try_from(format!("{} {}", granted.scheme, granted.value));
+        let value = header_value(format!("{} {}", granted.scheme, granted.value));
         let mut value = value.map_err(|_| ProviderError::UnusableToken)?;
         value.set_sensitive(true);
 

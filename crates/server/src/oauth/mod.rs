@@ -9,6 +9,7 @@ use base64::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use outrigger_calls::header_value;
 use outrigger_kernel::{Mono, Wall, World};
 use outrigger_resilience::Pushback;
 use outrigger_work::LoopBackoff;
@@ -192,7 +193,7 @@ impl TokenClient {
 
         let login = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
         // Cannot fail: Base64 is a valid header value.
-        if let Ok(mut login) = HeaderValue::try_from(login) {
+        if let Ok(mut login) = header_value(login) {
             login.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, login);
         }

@@ -6,6 +6,7 @@
 
 use crate::{RareHeaders, names};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use outrigger_calls::header_value;
 use outrigger_kernel::{Mono, TraceContext, Wall, World};
 use std::{
     borrow::Cow,
@@ -234,7 +235,7 @@ impl Trace {
         Self {
             context: sampling.continued(parent.child(world)),
             parent: Some(parent.span_id),
-            state: tracestate.and_then(|s| HeaderValue::from_str(s).ok()),
+            state: tracestate.and_then(|s| header_value(s).ok()),
             baggage: None,
         }
     }

@@ -18,7 +18,7 @@ use opentelemetry_sdk::{
     Resource,
     trace::{SpanData, SpanExporter as _, SpanLinks},
 };
-use outrigger_calls::{OutboundClient, ServiceUrl, split_login, without_secrets};
+use outrigger_calls::{OutboundClient, ServiceUrl, header_value, split_login, without_secrets};
 use outrigger_command::failure::Failure;
 use outrigger_kernel::TraceContext;
 use outrigger_server::trace::{self, AttributeValue, FinishedSpan, SpanStatus};
@@ -128,7 +128,7 @@ impl Otlp {
 fn headers(named: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
     let header = |(name, value): (&String, &String)| {
         let name = HeaderName::try_from(name).map_err(unusable)?;
-        Ok((name, HeaderValue::try_from(value).map_err(unusable)?))
+        Ok((name, header_value(value).map_err(unusable)?))
     };
     named.iter().map(header).collect()
 }

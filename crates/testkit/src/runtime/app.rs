@@ -2,13 +2,13 @@
 
 use super::{describe, message::is_grpc};
 use crate::messages::AppPorts;
-use http::{HeaderMap, HeaderValue, Request, Response, Uri, request::Parts};
+use http::{HeaderMap, Request, Response, Uri, request::Parts};
 use nix::{
     sys::signal::{Signal, killpg},
     unistd::Pid,
 };
 use outrigger_calls::{
-    AppChannel, AppProtocol, AppTarget, Body, BoxError, ChannelSettings, Timeouts,
+    AppChannel, AppProtocol, AppTarget, Body, BoxError, ChannelSettings, Timeouts, header_value,
 };
 use outrigger_kernel::World;
 use outrigger_node::Sidecar;
@@ -104,7 +104,7 @@ impl App {
     /// Gives a request of the test the app's API token.
     pub(super) fn add_token(&self, headers: &mut HeaderMap) {
         let token = self.sidecar.settings().api.api_token.as_deref();
-        if let Some(Ok(token)) = token.map(HeaderValue::try_from) {
+        if let Some(Ok(token)) = token.map(header_value) {
             headers.entry(names::API_TOKEN).or_insert(token);
         }
     }

@@ -3,7 +3,7 @@
 use super::message::json_response;
 use crate::fault::fits;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header::CONTENT_TYPE};
-use outrigger_calls::{Body, body};
+use outrigger_calls::{Body, body, header_value};
 use outrigger_resources::json::Json;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -37,9 +37,7 @@ impl Stub {
         }
 
         for (name, value) in &self.headers {
-            response
-                .headers_mut()
-                .insert(HeaderName::try_from(name)?, HeaderValue::try_from(value)?);
+            response.headers_mut().insert(HeaderName::try_from(name)?, header_value(value)?);
         }
         Ok(response)
     }

@@ -21,7 +21,9 @@ use http::{
     HeaderMap, HeaderValue, Method, StatusCode, Uri,
     header::{CONTENT_LENGTH, CONTENT_TYPE},
 };
-use outrigger_calls::{AppChannel, Body, CallError, Health, SentOnce, Timeouts, body};
+use outrigger_calls::{
+    AppChannel, Body, CallError, Health, SentOnce, Timeouts, body, header_value,
+};
 use outrigger_kernel::{BoxFuture, Deadline, Kind, within};
 use outrigger_resources::spellings::{duration, url};
 use outrigger_server::{
@@ -354,7 +356,7 @@ impl HttpApp {
                 .write(sent.headers_mut(), host.telemetry.exports());
         }
         if !chain.is_empty()
-            && let Ok(chain) = HeaderValue::from_str(chain)
+            && let Ok(chain) = header_value(chain)
         {
             sent.headers_mut().insert(CHAIN_HEADER, chain);
         }

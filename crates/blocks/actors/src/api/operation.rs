@@ -13,6 +13,7 @@ use super::{
 use crate::{ActorError, Call, Cause, Header, Ownership, Reply, Setting, Timer, tables::TYPES};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use outrigger_calls::header_value;
 use outrigger_coordination::Fence;
 use outrigger_jobs::Job;
 use outrigger_kernel::{Deadline, within};
@@ -178,8 +179,7 @@ fn passed_headers(host: &Host, trace: &Trace, sent: &HeaderMap) -> Vec<Header> {
         for (name, value) in
             [(names::CALLER_NAMESPACE, namespace), (names::CALLER_APP_ID, &host.app_id)]
         {
-            headers
-                .insert(name, HeaderValue::from_str(value).unwrap_or(HeaderValue::from_static("")));
+            headers.insert(name, header_value(value).unwrap_or(HeaderValue::from_static("")));
         }
     }
     from_headers(headers)

@@ -2,6 +2,7 @@
 
 use crate::{BindingError, Input, Metadata, Output, Request, Response, api::codes, metrics};
 use http::{HeaderName, HeaderValue};
+use outrigger_calls::header_value;
 use outrigger_kernel::Deadline;
 use outrigger_resilience::Class;
 use outrigger_server::{
@@ -169,7 +170,7 @@ pub(super) async fn invoke(
 pub(super) fn headers(metadata: &Metadata) -> Vec<(HeaderName, HeaderValue)> {
     let header = |(name, value): (&String, &String)| {
         let name = HeaderName::try_from(format!("{}{name}", names::METADATA_PREFIX)).ok()?;
-        Some((name, HeaderValue::try_from(value).ok()?))
+        Some((name, header_value(value).ok()?))
     };
     metadata.iter().filter_map(header).collect()
 }

@@ -4,7 +4,7 @@
 use super::backend::{self, Backend};
 use crate::headers::{HeaderError, header_name};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use outrigger_calls::marks;
+use outrigger_calls::{header_value, marks};
 use outrigger_kernel::{Wall, World};
 use outrigger_resilience::sticky_key;
 use outrigger_resources::gateway as spec;
@@ -121,7 +121,7 @@ impl Visit<'_> {
         let instance = shared_pin.map_or(0, |pin| pin.instance);
         self.pin = Some(Pin { rule: self.session.rule, backend: hash(backend), instance });
 
-        let value = HeaderValue::try_from(format!("{}~{instance:x}", self.id));
+        let value = header_value(format!("{}~{instance:x}", self.id));
         headers.extend(value.map(|value| (marks::SESSION, value)));
         Some(backend)
     }
@@ -157,6 +157,6 @@ impl Visit<'_> {
             let secure = if self.is_secure { "; Secure" } else { "" };
             value = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{age}{secure}");
         }
-        Some((self.session.issued_in.clone(), HeaderValue::try_from(value).ok()?))
+        Some((self.session.issued_in.clone(), header_value(value).ok()?))
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::refusal::Refusal;
 use http::{HeaderMap, HeaderValue, Method, header, request::Parts, uri::Authority};
+use outrigger_calls::header_value;
 use outrigger_server::{RareHeaders, Upgrading};
 use std::borrow::Cow;
 
@@ -14,7 +15,7 @@ pub(super) fn authority(head: &Parts) -> Result<(Authority, HeaderValue), Refusa
     let named = hosts.next();
     let is_single = hosts.next().is_none();
     let value = match head.uri.authority() {
-        Some(authority) => HeaderValue::try_from(authority.as_str()).ok(),
+        Some(authority) => header_value(authority.as_str()).ok(),
         None => named.cloned(),
     };
     let is_plain = |value: &HeaderValue| {

@@ -9,8 +9,8 @@ use crate::{
     tls::{self, Tls},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use http::{HeaderMap, HeaderValue, header};
-use outrigger_calls::remove_headers;
+use http::{HeaderMap, header};
+use outrigger_calls::{header_value, remove_headers};
 use outrigger_kernel::World;
 use outrigger_server::Client;
 use std::{net::SocketAddr, sync::Arc};
@@ -44,7 +44,7 @@ impl<'a> Ingress<'a> {
             remove_headers(headers, |name| is_spelling_of(name, &CLIENT_CERTIFICATE));
         }
         let Some(certificate) = client.certificates.first() else { return Ok(None) };
-        if let Ok(encoded) = HeaderValue::try_from(format!(":{}:", STANDARD.encode(certificate))) {
+        if let Ok(encoded) = header_value(format!(":{}:", STANDARD.encode(certificate))) {
             headers.insert(CLIENT_CERTIFICATE, encoded);
         }
         Ok(tls::holder(certificate).map(Arc::new))

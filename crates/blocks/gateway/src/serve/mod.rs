@@ -22,7 +22,9 @@ use crate::{
 };
 use admission::Admission;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts};
-use outrigger_calls::{Body, CanonicalPath, body, marks, remove_headers, strip_hop_by_hop};
+use outrigger_calls::{
+    Body, CanonicalPath, body, header_value, marks, remove_headers, strip_hop_by_hop,
+};
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
     Client, Host, RareHeaders, Upgrading,
@@ -184,7 +186,7 @@ impl<'a> Exchange<'a> {
         let named = filters
             .hostname
             .as_deref()
-            .and_then(|hostname| HeaderValue::try_from(hostname).ok())
+            .and_then(|hostname| header_value(hostname).ok())
             .unwrap_or(named);
         let backend = self.backend(&entry.rule, &mut head.headers, self.admission.visitor.sender);
         let backend = match backend {

@@ -15,7 +15,7 @@ use crate::{
 };
 use http::{HeaderMap, HeaderValue, Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
-use outrigger_calls::{AppChannel, CallError, Health, body};
+use outrigger_calls::{AppChannel, CallError, Health, body, header_value};
 use outrigger_kernel::{BoxFuture, Deadline};
 use outrigger_proto::{
     common::v1::{HttpExtension, http_extension::Verb},
@@ -119,7 +119,7 @@ impl AppJobHandler {
     async fn send(&self, name: &str, job: &Job, trace: &Trace, due: Deadline) -> Attempt {
         let mut headers = HeaderMap::new();
         trace.write(&mut headers, self.host.telemetry.exports());
-        if let Ok(time) = HeaderValue::try_from(shown_time(job.scheduled_time())) {
+        if let Ok(time) = header_value(shown_time(job.scheduled_time())) {
             headers.insert(JOB_TIME, time);
         }
         if self.channel.protocol().is_grpc() {

@@ -5,7 +5,7 @@ use crate::task::{Attempt, Failure, FailureKind as Kind, PAYLOAD_BYTES_MAX};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use outrigger_calls::{
     body::{self, CollectError},
-    identity,
+    header_value, identity,
 };
 use outrigger_kernel::{AppName, Deadline, StorageName};
 use outrigger_resources::{
@@ -174,7 +174,7 @@ fn request_headers(
     let mut headers = HeaderMap::new();
     for (name, value) in of_runtime.chain(declared.iter().map(|(name, value)| (&**name, &**value)))
     {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let header = HeaderName::try_from(name).ok().zip(header_value(value).ok());
         let (name, value) = header.ok_or_else(|| {
             Failure(Kind::Invalid, format!("{name}: {value:?} cannot be a header"))
         })?;

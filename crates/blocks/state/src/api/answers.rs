@@ -111,7 +111,7 @@ impl Answer for StoredValue {
 
 /// Like [`set_header`], without a copy of `value`.
 fn move_to_header(reply: &mut Reply, name: HeaderName, value: String) {
-    if let Ok(value) = HeaderValue::try_from(value) {
+    if let Ok(value) = HeaderValue::from_maybe_shared(Bytes::from(value)) {
         reply.headers_mut().insert(name, value);
     }
 }

@@ -238,7 +238,7 @@ impl Pending {
             if is_over {
                 let message =
                     format!("a key is pending for the saga {} of {}", mark.saga, mark.app_id);
-                let header = http::HeaderValue::try_from(&mark.saga).ok();
+                let header = http::HeaderValue::from_bytes(mark.saga.as_bytes()).ok();
                 let header =
                     header.map(|value| (http::HeaderName::from_static(names::PENDING), value));
                 return Err(Fault::new(&codes::STATE_PENDING, message)

@@ -8,7 +8,8 @@ use crate::{
     reply::{Reply, data, empty},
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, StatusCode};
+use outrigger_calls::header_value;
 use outrigger_command::{
     client::ApiResponse,
     failure::{Exit, Failure},
@@ -127,7 +128,7 @@ impl<A> WithHeaders<A> {
 
     /// Sets a header, unless `value` is not a valid header value.
     pub fn set(&mut self, name: HeaderName, value: &str) {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = header_value(value) {
             self.1.insert(name, value);
         }
     }

@@ -29,7 +29,7 @@ use crate::{
     metrics::{self, Outcome},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use outrigger_calls::{AppChannel, CallError};
+use outrigger_calls::{AppChannel, CallError, header_value};
 use outrigger_kernel::{Deadline, Kind, Mono, TraceContext, Wall, World, sandbox::InFlight};
 use outrigger_resilience::{Class, Matching, Part, Policy, PolicyState, Watch};
 use outrigger_server::{
@@ -144,7 +144,7 @@ impl Context {
 
         Ok(Self {
             reader: EventReader::new(subscription, http)?,
-            pubsub_header: HeaderValue::try_from(&*component.name).ok(),
+            pubsub_header: header_value(&*component.name).ok(),
             target,
             pubsub: Arc::clone(&component.name),
             topic: Arc::clone(&subscription.topic),
@@ -164,7 +164,7 @@ impl Context {
         let policy = Policy::default();
         Self {
             reader: EventReader::accepting_all(pubsub),
-            pubsub_header: HeaderValue::try_from(&**pubsub).ok(),
+            pubsub_header: header_value(&**pubsub).ok(),
             target,
             pubsub: Arc::clone(pubsub),
             topic: topic.into(),
@@ -413,7 +413,7 @@ impl Context {
         let mut trace = Trace::from_event(world, parents.next().as_deref(), state.as_deref(), rate);
         let baggage =
             events.first().and_then(|event| crate::api::correlation::baggage_of(&event.envelope));
-        trace.baggage = baggage.and_then(|baggage| HeaderValue::try_from(baggage).ok());
+        trace.baggage = baggage.and_then(|baggage| header_value(baggage).ok());
         Span { trace, started, links: Vec::new() }
     }
 

@@ -14,9 +14,10 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Uri,
+    HeaderMap, HeaderName, Uri,
     uri::{InvalidUri, PathAndQuery},
 };
+use outrigger_calls::header_value;
 use outrigger_conditions::ConditionError;
 use outrigger_kernel::Wall;
 use outrigger_server::names;
@@ -325,7 +326,7 @@ pub fn attach(headers: &mut HeaderMap, metadata: &BTreeMap<String, String>) {
         if bytes > room || headers.len() >= METADATA_ENTRIES_MAX {
             continue;
         }
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), header_value(value))
             && !is_reserved(name.as_str())
         {
             room -= bytes;
@@ -545,6 +546,7 @@ mod tests {
             ("Authorization", "Bearer x"),
             ("dapr-api-token", "x"),
             ("__key", "42"),
+            ("customer", "M\u{fc}ller"),
         ];
 
         let mut metadata: BTreeMap<String, String> =
@@ -554,7 +556,8 @@ mod tests {
 
         let mut names: Vec<_> = headers.keys().map(http::HeaderName::as_str).collect();
         names.sort_unstable();
-        assert_eq!(names, ["__key", "dead-letter.reason"]);
+        assert_eq!(names, ["__key", "customer", "dead-letter.reason"]);
+        assert_eq!(headers["customer"].as_bytes(), "M\u{fc}ller".as_bytes());
         attach(&mut headers, &(0..400).map(|n| (format!("h{n}"), String::new())).collect());
         assert_eq!(headers.len(), 80);
     }
