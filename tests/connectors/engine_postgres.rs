@@ -225,6 +225,40 @@ async fn idle_snapshots_do_not_starve_reads() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn readers_after_a_commit_share_a_transaction_and_get_their_own_values() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let engine = open(&to(&url)?, "one").await?;
+    let open_transactions = "select count(*) from pg_stat_activity \
+        where datname = current_database() and state = 'idle in transaction'";
+
+    // The first round has no connection yet, and on a busy machine readers may give up waiting for each other.
+    for round in 0..50 {
+        let text = |number| format!("{number} in round {round}");
+        let put = |number: u32| Write::Put {
+            key: number.to_string().into(),
+            value: text(number).into(),
+            expires_at: None,
+        };
+        let writes = (0..300).step_by(2).map(put).collect();
+        engine.commit(Transaction { writes, ..Transaction::default() }).await?;
+
+        let read = async |number: u32| {
+            let snapshot = engine.snapshot(Level::Linearizable).await?;
+            let found = snapshot.get(number.to_string().as_bytes()).await?;
+            let expected = number.is_multiple_of(2).then(|| text(number).into());
+            assert_eq!(found.map(|value| value.bytes), expected);
+            anyhow::Ok(snapshot)
+        };
+        let _snapshots = try_join_all((0..300).map(read)).await?;
+        if server.sql(&database, open_transactions)? == "1" {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("the readers never shared one transaction")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_that_stalls_in_a_transaction_is_replaced() -> Result<()> {
     let connect = schema(Postgres::shared()?)?;
     open(&connect, "one").await?.close().await;

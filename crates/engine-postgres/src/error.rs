@@ -1,6 +1,8 @@
-//! Why the database cannot be opened, and why the engine gives no response.
+//! Why the database cannot be opened, why the engine gives no response, and why a read fails.
 
-use crate::connection::message_of;
+use crate::connection::{is_transient, message_of};
+use outrigger_keyspace::ReadError;
+use std::sync::Arc;
 use tokio_postgres::Error;
 
 /// Why the database cannot be opened.
@@ -39,4 +41,41 @@ pub(crate) enum NoResponse {
     Closed,
     #[error("PostgreSQL does not answer")]
     TimedOut,
+}
+
+/// Why a read has failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum ReadFailure {
+    #[error("{}", message_of(.0))]
+    Database(Arc<Error>),
+    #[error("the snapshot has ended: it was idle for too long, or its connection failed")]
+    Ended,
+    #[error("the PostgreSQL server lacks commits that were acknowledged")]
+    Behind,
+    #[error("another runtime holds the database now")]
+    Replaced,
+    #[error("PostgreSQL does not answer")]
+    TimedOut,
+}
+
+impl ReadFailure {
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Database(error) => is_transient(error),
+            Self::Ended | Self::Behind => true,
+            Self::Replaced | Self::TimedOut => false,
+        }
+    }
+}
+
+impl From<Error> for ReadFailure {
+    fn from(error: Error) -> Self {
+        Self::Database(Arc::new(error))
+    }
+}
+
+impl From<ReadFailure> for ReadError {
+    fn from(failed: ReadFailure) -> Self {
+        Self::Unavailable(failed.to_string())
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   commits --> Committer: sequencer --> one SQL transaction for all that wait --> visible, watches woken, answered
-//!   reads   --> Pool: read-only transactions, shared between snapshots
+//!   reads   --> Pool: read-only transactions, shared between snapshots --> one query for all keys that wait
 //! ```
 //!
 //! One runtime at a time *holds* the database: it decides on all commits, in memory, so that revisions are in the order of the
@@ -31,6 +31,7 @@ mod history;
 mod holder;
 mod import;
 mod latest;
+mod lookups;
 mod origin;
 mod peek;
 mod pool;

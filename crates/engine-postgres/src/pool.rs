@@ -2,25 +2,29 @@
 //!
 //! Callers may keep any number of snapshots for any time, and connections are few. So one new transaction serves all snapshots
 //! that wait for a connection, and while they wait, idle transactions are parked outside the pool or, past a bound, ended.
+//!
+//! A commit wakes many readers at once, and no older transaction has its changes. They share the transaction that the first of them begins.
 
 use crate::{
     Connect, Shared,
-    connection::{self, RETRY_DELAY, message_of},
-    schema::{Parameter, unsigned},
+    connection::{self, RETRY_DELAY},
+    error::ReadFailure,
+    lookups::Lookups,
+    schema::{self, Parameter, unsigned},
 };
-use outrigger_kernel::{Mono, World};
-use outrigger_keyspace::ReadError;
+use bytes::Bytes;
+use outrigger_kernel::{Deadline, Mono, World, within};
 use parking_lot::Mutex;
 use std::{
     pin::pin,
     sync::{
-        Arc, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Client, Error, Row, types::Type};
 
 /// With the committer's connection, these fit into PgBouncer's default pool of 20.
 const CONNECTIONS: usize = 16;
@@ -30,39 +34,18 @@ const PARKED: usize = 32;
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// How long a transaction may be idle while others wait for its connection and no more can be parked.
 const IDLE_MAX: Duration = Duration::from_secs(1);
+/// How long a read waits for a transaction that another is beginning, whose own query may be slow.
+const OPENING_WAIT: Duration = Duration::from_millis(50);
 
 /// The timeout keeps a forgotten snapshot, or one of a paused process, from holding up the server's vacuum.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = '60s'";
 
-/// Why a read has failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadFailure {
-    #[error("{}", message_of(.0))]
-    Database(#[from] Error),
-    #[error("the snapshot has ended: it was idle for too long, or its connection failed")]
-    Ended,
-    #[error("the PostgreSQL server lacks commits that were acknowledged")]
-    Behind,
-    #[error("another runtime holds the database now")]
-    Replaced,
-    #[error("PostgreSQL does not answer")]
-    TimedOut,
-}
-
-impl ReadFailure {
-    pub(crate) fn is_transient(&self) -> bool {
-        match self {
-            Self::Database(error) => connection::is_transient(error),
-            Self::Ended | Self::Behind => true,
-            Self::Replaced | Self::TimedOut => false,
-        }
-    }
-}
-
-impl From<ReadFailure> for ReadError {
-    fn from(failed: ReadFailure) -> Self {
-        Self::Unavailable(failed.to_string())
-    }
+/// What a snapshot asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Query<'a> {
+    /// The entries at these keys.
+    Keys(&'a [Bytes]),
+    Sql(&'a str, &'a [Parameter<'a>]),
 }
 
 pub(crate) struct Pool {
@@ -73,6 +56,8 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Client>>,
     /// The open transactions, oldest first.
     transactions: watch::Sender<Vec<Weak<Pinned>>>,
+    /// The last transaction that was begun, until its first response has come.
+    opening: Mutex<Weak<Opening>>,
     /// The highest revision that was read. A reader can see a commit before the committer learns that it is done.
     revision_seen: AtomicU64,
     /// Notified when the server has been replaced.
@@ -83,6 +68,14 @@ pub(crate) struct Pool {
     shared: Arc<Shared>,
 }
 
+/// A transaction that is being begun.
+struct Opening {
+    /// The revision that it will see at least.
+    floor: u64,
+    /// It keeps the transaction open for those that wait, also if its first reader is done at once.
+    opened: watch::Receiver<Option<Arc<Pinned>>>,
+}
+
 impl Pool {
     pub(crate) fn new(connect: Connect, epoch: i64, shared: Arc<Shared>) -> Arc<Self> {
         Arc::new(Self {
@@ -90,6 +83,7 @@ impl Pool {
             epoch,
             idle: Mutex::default(),
             transactions: watch::Sender::default(),
+            opening: Mutex::default(),
             revision_seen: AtomicU64::new(0),
             abandoned: Notify::new(),
             permits: Arc::new(Semaphore::new(CONNECTIONS)),
@@ -115,31 +109,58 @@ impl Pool {
     pub(crate) async fn read(
         self: &Arc<Self>,
         floor: u64,
-        sql: &str,
-        values: &[Parameter<'_>],
+        query: Query<'_>,
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
+        let mut shared = self.newest_that_serves(floor);
+        if shared.is_none() {
+            shared = self.join_opening(floor).await;
+        }
+
         let mut transactions = self.transactions.subscribe();
         let pinned = {
             // One future for all rounds, so that this read keeps its place in the queue.
             let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
             loop {
-                let newest = transactions.borrow_and_update().last().and_then(Weak::upgrade);
-                // One that does not serve is let go before the wait, or this read would keep it open.
-                match newest {
-                    Some(newest) if newest.serves(floor, self.world().mono()) => break newest,
-                    unsuitable => drop(unsuitable),
+                if let Some(pinned) = shared.take().or_else(|| self.newest_that_serves(floor)) {
+                    break pinned;
                 }
-
                 tokio::select! {
                     biased;
                     _ = transactions.changed() => {}
-                    Ok(permit) = &mut permit => return self.begin(permit, floor, sql, values).await,
+                    Ok(permit) = &mut permit => return self.begin(permit, floor, query).await,
                     () = self.world().sleep(RETRY_DELAY) => self.reclaim_idle(),
                 }
             }
         };
-        let rows = pinned.rows(sql, values).await?;
+        let rows = pinned.rows(query).await?;
         Ok((pinned, rows))
+    }
+
+    fn newest_that_serves(&self, floor: u64) -> Option<Arc<Pinned>> {
+        let newest = self.transactions.borrow().last()?.upgrade()?;
+        newest.serves(floor, self.world().mono()).then_some(newest)
+    }
+
+    /// Waits for the transaction that another read is beginning, if that will see the revision `floor`.
+    async fn join_opening(&self, floor: u64) -> Option<Arc<Pinned>> {
+        let opening = self.opening.lock().upgrade();
+        let mut opened = opening.filter(|opening| opening.floor >= floor)?.opened.clone();
+        let deadline = Deadline::after(self.world(), OPENING_WAIT);
+        // It changes once, or its sender is dropped after a failure.
+        within(self.world(), deadline, opened.changed()).await.ok()?.ok()?;
+        let pinned = opened.borrow().clone()?;
+        pinned.serves(floor, self.world().mono()).then_some(pinned)
+    }
+
+    async fn query(&self, client: &Client, query: Query<'_>) -> Result<Vec<Row>, Error> {
+        match query {
+            Query::Sql(sql, values) => client.query_typed(sql, values).await,
+            Query::Keys(keys) => {
+                let sql = schema::find(self.has_long_keys());
+                let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
+                client.query_typed(&sql, &[(&keys, Type::BYTEA_ARRAY)]).await
+            }
+        }
     }
 
     /// Gives up the connections to a server that has been replaced, and has the reads that wait there begin anew.
@@ -168,8 +189,7 @@ impl Pool {
         self: &Arc<Self>,
         permit: OwnedSemaphorePermit,
         floor: u64,
-        sql: &str,
-        values: &[Parameter<'_>],
+        query: Query<'_>,
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let idle = self.idle.lock().pop().filter(|client| !client.is_closed());
         let client = match idle {
@@ -177,11 +197,15 @@ impl Pool {
             None => self.connect().await?,
         };
 
+        let (announce, opened) = watch::channel(None);
+        let opening = Arc::new(Opening { floor: self.floor(), opened });
+        *self.opening.lock() = Arc::downgrade(&opening);
+
         let begun = self.world().mono();
         let (started, head, rows) = futures_util::join!(
             client.batch_execute(BEGIN),
             client.query_typed_one("SELECT revision, epoch FROM outrigger_head", &[]),
-            client.query_typed(sql, values),
+            self.query(&client, query),
         );
         let head = started.and(head)?;
         let rows = rows?;
@@ -201,11 +225,12 @@ impl Pool {
         let last_used = Mutex::new(self.world().mono());
         let held = Some(HeldConnection { client, permit });
         let lease = Mutex::new(Some(Arc::new(Lease { pool, last_used, held })));
-        let pinned = Arc::new(Pinned { revision, begun, lease });
+        let pinned = Arc::new(Pinned { revision, begun, lease, lookups: OnceLock::new() });
         self.transactions.send_modify(|open| {
             open.retain(|other| other.upgrade().is_some_and(|other| other.lease.lock().is_some()));
             open.push(Arc::downgrade(&pinned));
         });
+        announce.send_replace(Some(Arc::clone(&pinned)));
         Ok((pinned, rows))
     }
 
@@ -240,6 +265,8 @@ pub(crate) struct Pinned {
     begun: Mono,
     /// `None` once the transaction has ended.
     lease: Mutex<Option<Arc<Lease>>>,
+    /// Started by the first lookup after the read that began the transaction.
+    lookups: OnceLock<Lookups>,
 }
 
 impl Pinned {
@@ -247,14 +274,29 @@ impl Pinned {
         self.revision >= floor && now.since(self.begun) < SHARED_FOR && self.lease.lock().is_some()
     }
 
-    pub(crate) async fn rows(
-        &self,
-        sql: &str,
-        values: &[Parameter<'_>],
-    ) -> Result<Vec<Row>, ReadFailure> {
-        let lease = self.lease.lock().clone().ok_or(ReadFailure::Ended)?;
+    fn lease(&self) -> Result<Arc<Lease>, ReadFailure> {
+        self.lease.lock().clone().ok_or(ReadFailure::Ended)
+    }
+
+    pub(crate) async fn rows(self: &Arc<Self>, query: Query<'_>) -> Result<Vec<Row>, ReadFailure> {
+        let Query::Keys(keys) = query else { return self.send(query).await };
+        // While this is held, the transaction does not count as idle.
+        let lease = self.lease()?;
+        self.lookups.get_or_init(|| self.start_lookups(lease.pool.world())).find(keys).await
+    }
+
+    fn start_lookups(self: &Arc<Self>, world: &dyn World) -> Lookups {
+        let transaction = Arc::downgrade(self);
+        Lookups::start(world, move |keys| {
+            let transaction = transaction.upgrade();
+            async move { transaction.ok_or(ReadFailure::Ended)?.send(Query::Keys(&keys)).await }
+        })
+    }
+
+    async fn send(&self, query: Query<'_>) -> Result<Vec<Row>, ReadFailure> {
+        let lease = self.lease()?;
         let HeldConnection { client, .. } = lease.held.as_ref().ok_or(ReadFailure::Ended)?;
-        let rows = client.query_typed(sql, values).await;
+        let rows = lease.pool.query(client, query).await;
         *lease.last_used.lock() = lease.pool.world().mono();
 
         // After an error, PostgreSQL refuses all further statements of a transaction.

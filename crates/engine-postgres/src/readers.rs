@@ -2,8 +2,9 @@
 
 use crate::{
     connection::RETRY_DELAY,
+    error::ReadFailure,
     latest::value,
-    pool::{Pinned, Pool, ReadFailure},
+    pool::{Pinned, Pool, Query},
     schema::{self, Parameter, unsigned},
 };
 use bytes::Bytes;
@@ -31,26 +32,22 @@ impl View {
         Self { floor: pool.floor(), timeout, pool, pinned: OnceCell::new() }
     }
 
-    async fn rows(&self, sql: &str, values: &[Parameter<'_>]) -> Result<Vec<Row>, ReadError> {
+    async fn rows(&self, query: Query<'_>) -> Result<Vec<Row>, ReadError> {
         let mut first_rows = None;
         let pin = async {
-            let (pinned, rows) = self.pin(sql, values).await?;
+            let (pinned, rows) = self.pin(query).await?;
             first_rows = Some(rows);
             Ok::<_, ReadFailure>(pinned)
         };
         let pinned = self.pinned.get_or_try_init(|| pin).await?;
         match first_rows {
             Some(rows) => Ok(rows),
-            None => Ok(pinned.rows(sql, values).await?),
+            None => Ok(pinned.rows(query).await?),
         }
     }
 
     /// The first read. Nothing was seen yet, so it can be retried in another transaction.
-    async fn pin(
-        &self,
-        sql: &str,
-        values: &[Parameter<'_>],
-    ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
+    async fn pin(&self, query: Query<'_>) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
         let world = self.pool.world();
         let deadline = Deadline::after(world, self.timeout);
         let mut last_failure = ReadFailure::TimedOut;
@@ -58,7 +55,7 @@ impl View {
             let read = async {
                 tokio::select! {
                     biased;
-                    read = Box::pin(self.pool.read(self.floor, sql, values)) => read,
+                    read = Box::pin(self.pool.read(self.floor, query)) => read,
                     () = self.pool.abandoned.notified() => Err(ReadFailure::Ended),
                 }
             };
@@ -81,8 +78,7 @@ impl Snapshot for View {
 
     fn get<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, ReadError>> {
         Box::pin(async move {
-            let sql = schema::find(self.pool.has_long_keys());
-            let rows = self.rows(&sql, &[(&vec![key], Type::BYTEA_ARRAY)]).await?;
+            let rows = self.rows(Query::Keys(&[Bytes::copy_from_slice(key)])).await?;
             Ok(rows.first().map(value))
         })
     }
@@ -92,9 +88,7 @@ impl Snapshot for View {
         keys: &'a [Bytes],
     ) -> BoxFuture<'a, Result<Vec<Option<Value>>, ReadError>> {
         Box::pin(async move {
-            let sql = schema::find(self.pool.has_long_keys());
-            let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-            let rows = self.rows(&sql, &[(&slices, Type::BYTEA_ARRAY)]).await?;
+            let rows = self.rows(Query::Keys(keys)).await?;
             let by_key: HashMap<&[u8], &Row> = rows.iter().map(|row| (row.get(0), row)).collect();
             Ok(keys.iter().map(|key| by_key.get(&key[..]).map(|row| value(row))).collect())
         })
@@ -132,7 +126,8 @@ impl Snapshot for View {
             let start = &range.start[..];
             let end = range.end.as_deref();
             let values: [Parameter<'_>; 2] = [(&start, Type::BYTEA), (&end, Type::BYTEA)];
-            let rows = self.rows(&sql, &values[..1 + usize::from(end.is_some())]).await?;
+            let rows =
+                self.rows(Query::Sql(&sql, &values[..1 + usize::from(end.is_some())])).await?;
             let total = rows.first().map_or(0, |row| unsigned(row.get(4)));
             let entry =
                 |row: &Row| Entry { key: Bytes::copy_from_slice(row.get(0)), value: value(row) };
