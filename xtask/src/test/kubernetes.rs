@@ -1,6 +1,6 @@
 //! The part `kubernetes` of the long tests: the test program of that name, on a new [test cluster](crate::cluster).
 
-use super::builds::{FIRST_BUILD, release_and_tests};
+use super::builds::release_and_tests;
 use crate::{
     checked::{self, TestProgram},
     cluster, components, shell,
@@ -82,6 +82,8 @@ fn released_binary() -> Result<PathBuf> {
         .context("without the history, set OUTRIGGER_OLD_BIN to the released binary")?;
     shell::run(shell::command("tar", &["-xf"]).arg(&archive).arg("-C").arg(&folder))?;
     let mut build = shell::cargo(&["build", "--locked", "--target-dir", "target"]);
-    shell::run(build.args(FIRST_BUILD).current_dir(&folder))?;
-    Ok(folder.join("target/quick/outrigger"))
+    // That release has no profile `quick`.
+    build.envs([("CARGO_PROFILE_DEV_DEBUG", "false"), ("CARGO_INCREMENTAL", "0")]);
+    shell::run(build.current_dir(&folder))?;
+    Ok(folder.join("target/debug/outrigger"))
 }
