@@ -3,7 +3,7 @@
 use super::sidecar::{self, log_settings};
 use crate::{launch, lifecycle::RunOptions};
 use http::{HeaderMap, HeaderName, Method, Uri};
-use outrigger_calls::{OutboundClient, OutboundSettings};
+use outrigger_calls::{OutboundClient, OutboundSettings, header_value};
 use outrigger_command::{
     Context, Outcome,
     failure::{Exit, Failure},
@@ -93,7 +93,7 @@ fn usage(what: String) -> Failure {
 fn header_map(lines: &[String]) -> Result<HeaderMap, Failure> {
     let header = |line: &String| {
         let (name, value) = line.split_once(':')?;
-        Some((HeaderName::try_from(name.trim()).ok()?, value.trim().parse().ok()?))
+        Some((HeaderName::try_from(name.trim()).ok()?, header_value(value.trim()).ok()?))
     };
     lines
         .iter()
