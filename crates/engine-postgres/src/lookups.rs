@@ -1,9 +1,10 @@
-//! [`Lookups`]: the reads of single keys in one transaction. Those that queue up during one query go into the next.
+//! [`Lookups`]: the reads of a few keys each in one transaction. Those that queue up together go into one query.
 //!
 //! The server parses and plans every query, which costs it far more than finding a few more keys.
 
 use crate::error::ReadFailure;
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use outrigger_kernel::World;
 use std::collections::{BTreeSet, HashMap};
 use tokio::sync::{mpsc, oneshot};
@@ -11,6 +12,8 @@ use tokio_postgres::Row;
 
 /// The most lookups in one query. As many can wait for the next; further callers wait for room.
 const BATCH_MAX: usize = 256;
+/// How many queries are sent without waiting for a response. With one, a lookup at a distant server could take two round trips.
+const PIPELINED_MAX: usize = 4;
 
 type Found = Result<Vec<Row>, ReadFailure>;
 
@@ -29,17 +32,15 @@ impl Lookups {
         fetch: impl Fn(Vec<Bytes>) -> F + Send + 'static,
     ) -> Self
     where
-        F: Future<Output = Found> + Send,
+        F: Future<Output = Found> + Send + 'static,
     {
         let (sender, mut receiver) = mpsc::channel::<Lookup>(BATCH_MAX);
-        let serve = async move {
-            let mut batch = Vec::new();
-            while receiver.recv_many(&mut batch, BATCH_MAX).await > 0 {
-                let keys = BTreeSet::from_iter(batch.iter().flat_map(|lookup| &lookup.keys));
-                let found = fetch(keys.into_iter().cloned().collect()).await;
-                respond(batch.drain(..), &found);
-            }
-        };
+        let batches = stream::poll_fn(move |cx| receiver.poll_recv(cx)).ready_chunks(BATCH_MAX);
+        let serve = batches.for_each_concurrent(PIPELINED_MAX, move |batch| {
+            let keys = BTreeSet::from_iter(batch.iter().flat_map(|lookup| &lookup.keys));
+            let fetching = fetch(keys.into_iter().cloned().collect());
+            async move { respond(batch, &fetching.await) }
+        });
         drop(world.spawn("PostgreSQL lookups", Box::pin(serve)));
         Self(sender)
     }
@@ -53,7 +54,7 @@ impl Lookups {
 }
 
 /// Gives each lookup its own rows.
-fn respond(batch: impl Iterator<Item = Lookup>, found: &Found) {
+fn respond(batch: Vec<Lookup>, found: &Found) {
     let by_key: Result<HashMap<&[u8], &Row>, _> =
         found.as_ref().map(|rows| rows.iter().map(|row| (row.get(0), row)).collect());
     for Lookup { keys, reply } in batch {

@@ -3,7 +3,7 @@
 //! Callers may keep any number of snapshots for any time, and connections are few. So one new transaction serves all snapshots
 //! that wait for a connection, and while they wait, idle transactions are parked outside the pool or, past a bound, ended.
 //!
-//! A commit wakes many readers at once, and no older transaction has its changes. They share the transaction that the first of them begins.
+//! A commit wakes many readers at once, and no older transaction has its changes. Their lookups share the transaction that the first of them begins.
 
 use crate::{
     Connect, Shared,
@@ -34,8 +34,10 @@ const PARKED: usize = 32;
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// How long a transaction may be idle while others wait for its connection and no more can be parked.
 const IDLE_MAX: Duration = Duration::from_secs(1);
-/// How long a read waits for a transaction that another is beginning, whose own query may be slow.
+/// How long a lookup waits for a transaction that another is beginning, whose connection may be dead.
 const OPENING_WAIT: Duration = Duration::from_millis(50);
+/// The most keys of a lookup.
+const LOOKUP_KEYS_MAX: usize = 32;
 
 /// The timeout keeps a forgotten snapshot, or one of a paused process, from holding up the server's vacuum.
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = '60s'";
@@ -45,7 +47,18 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL 
 pub(crate) enum Query<'a> {
     /// The entries at these keys.
     Keys(&'a [Bytes]),
-    Sql(&'a str, &'a [Parameter<'a>]),
+    /// A statement and its parameters. The function is told whether there are long keys.
+    Sql(&'a (dyn Fn(bool) -> String + Sync), &'a [Parameter<'a>]),
+}
+
+impl<'a> Query<'a> {
+    /// The keys, if this is a *lookup*: a query so small that others can wait for it.
+    fn as_lookup(self) -> Option<&'a [Bytes]> {
+        match self {
+            Self::Keys(keys) if keys.len() <= LOOKUP_KEYS_MAX => Some(keys),
+            Self::Keys(_) | Self::Sql(..) => None,
+        }
+    }
 }
 
 pub(crate) struct Pool {
@@ -56,7 +69,7 @@ pub(crate) struct Pool {
     idle: Mutex<Vec<Client>>,
     /// The open transactions, oldest first.
     transactions: watch::Sender<Vec<Weak<Pinned>>>,
-    /// The last transaction that was begun, until its first response has come.
+    /// The last transaction that a lookup has begun, until its first response has come.
     opening: Mutex<Weak<Opening>>,
     /// The highest revision that was read. A reader can see a commit before the committer learns that it is done.
     revision_seen: AtomicU64,
@@ -96,7 +109,7 @@ impl Pool {
         &*self.shared.world
     }
 
-    pub(crate) fn has_long_keys(&self) -> bool {
+    fn has_long_keys(&self) -> bool {
         self.shared.has_long.load(Ordering::Acquire)
     }
 
@@ -111,9 +124,9 @@ impl Pool {
         floor: u64,
         query: Query<'_>,
     ) -> Result<(Arc<Pinned>, Vec<Row>), ReadFailure> {
-        let mut shared = self.newest_that_serves(floor);
-        if shared.is_none() {
-            shared = self.join_opening(floor).await;
+        let mut joined = self.newest_that_serves(floor);
+        if joined.is_none() && query.as_lookup().is_some() {
+            joined = self.join_opening(floor).await;
         }
 
         let mut transactions = self.transactions.subscribe();
@@ -121,7 +134,7 @@ impl Pool {
             // One future for all rounds, so that this read keeps its place in the queue.
             let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
             loop {
-                if let Some(pinned) = shared.take().or_else(|| self.newest_that_serves(floor)) {
+                if let Some(pinned) = joined.take().or_else(|| self.newest_that_serves(floor)) {
                     break pinned;
                 }
                 tokio::select! {
@@ -141,7 +154,7 @@ impl Pool {
         newest.serves(floor, self.world().mono()).then_some(newest)
     }
 
-    /// Waits for the transaction that another read is beginning, if that will see the revision `floor`.
+    /// Waits for the transaction that another lookup is beginning, if that will see the revision `floor`.
     async fn join_opening(&self, floor: u64) -> Option<Arc<Pinned>> {
         let opening = self.opening.lock().upgrade();
         let mut opened = opening.filter(|opening| opening.floor >= floor)?.opened.clone();
@@ -153,12 +166,19 @@ impl Pool {
     }
 
     async fn query(&self, client: &Client, query: Query<'_>) -> Result<Vec<Row>, Error> {
-        match query {
-            Query::Sql(sql, values) => client.query_typed(sql, values).await,
-            Query::Keys(keys) => {
-                let sql = schema::find(self.has_long_keys());
-                let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
-                client.query_typed(&sql, &[(&keys, Type::BYTEA_ARRAY)]).await
+        loop {
+            let has_long = self.has_long_keys();
+            let rows = match query {
+                Query::Sql(sql, values) => client.query_typed(&sql(has_long), values).await?,
+                Query::Keys(keys) => {
+                    let sql = schema::find(has_long);
+                    let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
+                    client.query_typed(&sql, &[(&keys, Type::BYTEA_ARRAY)]).await?
+                }
+            };
+            // The first long key may have been committed just before the transaction began.
+            if has_long == self.has_long_keys() {
+                return Ok(rows);
             }
         }
     }
@@ -199,7 +219,9 @@ impl Pool {
 
         let (announce, opened) = watch::channel(None);
         let opening = Arc::new(Opening { floor: self.floor(), opened });
-        *self.opening.lock() = Arc::downgrade(&opening);
+        if query.as_lookup().is_some() {
+            *self.opening.lock() = Arc::downgrade(&opening);
+        }
 
         let begun = self.world().mono();
         let (started, head, rows) = futures_util::join!(
@@ -279,7 +301,7 @@ impl Pinned {
     }
 
     pub(crate) async fn rows(self: &Arc<Self>, query: Query<'_>) -> Result<Vec<Row>, ReadFailure> {
-        let Query::Keys(keys) = query else { return self.send(query).await };
+        let Some(keys) = query.as_lookup() else { return self.send(query).await };
         // While this is held, the transaction does not count as idle.
         let lease = self.lease()?;
         self.lookups.get_or_init(|| self.start_lookups(lease.pool.world())).find(keys).await

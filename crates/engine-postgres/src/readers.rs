@@ -110,18 +110,20 @@ impl Snapshot for View {
                 Direction::Forward => "key",
                 Direction::Backward => "key DESC",
             };
-            let entries = schema::entries(self.pool.has_long_keys());
             let end = if range.end.is_some() { "AND key < $2" } else { "" };
 
             // A page ends with the entry that exceeds its size limit; one extra row shows whether there are more.
-            let sql = format!(
-                "SELECT key, value, revision, expires_ms, total FROM \
+            let sql = |has_long| {
+                let entries = schema::entries(has_long);
+                format!(
+                    "SELECT key, value, revision, expires_ms, total FROM \
                  (SELECT *, count(*) OVER () AS total, sum(size) OVER (ORDER BY {order} ROWS UNBOUNDED PRECEDING) - size AS before \
                  FROM (SELECT *, octet_length(key) + octet_length(value) AS size FROM {entries} \
                  WHERE key >= $1 {end} ORDER BY {order} LIMIT {}) AS page) AS page \
                  WHERE before <= {PAGE_BYTES_MAX} ORDER BY {order}",
-                limit + 1
-            );
+                    limit + 1
+                )
+            };
 
             let start = &range.start[..];
             let end = range.end.as_deref();
