@@ -72,7 +72,11 @@ fn write_files(root: &Path, program: &Path, command: &str) -> Result<()> {
     let libraries = String::from_utf8(Command::new("ldd").arg(program).output()?.stdout)?;
     for word in libraries.split_whitespace() {
         if let Some(relative) = word.strip_prefix('/') {
-            copy(Path::new(word), &root.join(relative))?;
+            let library = Path::new(word);
+            copy(library, &root.join(relative))?;
+            // The image has no `ld.so.cache`, so its loader would not look in a folder such as that of a newer GCC.
+            let name = library.file_name().context("a library without a name")?;
+            copy(library, &root.join("lib").join(name))?;
         }
     }
     for writable in ["tmp", "var/lib/outrigger"] {
