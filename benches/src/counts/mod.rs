@@ -17,6 +17,8 @@ use std::{collections::BTreeMap, fs};
 const SAVED: &str = "benches/counts.json";
 /// By how much a count may exceed the saved one.
 const GROWTH_MAX: f64 = 0.03;
+/// If allocations shrink by this factor, they are no longer counted, and their check would pass whatever happens.
+const IMPLAUSIBLE_GAIN: f64 = 5.0;
 
 /// The cost of one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,6 +82,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
                 before.instructions,
                 count.allocations,
                 before.allocations
+            );
+            ensure!(
+                count.allocations * IMPLAUSIBLE_GAIN >= before.allocations,
+                "most allocations are gone; if the allocator has new entry points, add them to `ALLOCATING`"
             );
             measured += 1;
             if count.has_outgrown(before) {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 
 /// The entry points of the binary's allocator begin with these.
-const ALLOCATING: [&str; 3] = ["mi_malloc", "mi_zalloc", "mi_realloc"];
+const ALLOCATING: [&str; 5] = ["mi_malloc", "mi_zalloc", "mi_realloc", "mi_wmalloc", "mi_wzalloc"];
 
 /// What a process has done between two dumps.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +51,8 @@ fn first_number(text: &str) -> Result<u64> {
 #[test]
 fn an_allocation_counts_once_where_the_allocator_is_entered() {
     let profile = "fn=serve\n0 5\ncfn=mi_malloc_aligned\ncalls=7 0\n0 90\ncfn=mi_free\ncalls=7 0\n0 30\n\
+                   cfn=mi_wmalloc_small\ncalls=3 0\n0 9\n\
                    fn=mi_malloc_aligned\ncfn=mi_malloc_generic\ncalls=2 0\n0 40\n\ntotals: 125\n";
-    assert_eq!(totals(profile).unwrap(), Totals { instructions: 125, allocations: 7 });
+    assert_eq!(totals(profile).unwrap(), Totals { instructions: 125, allocations: 10 });
     assert!(totals("fn=0x1234\n0 5\ntotals: 5\n").is_err());
 }
