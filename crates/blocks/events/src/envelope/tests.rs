@@ -40,6 +40,16 @@ fn wrap(content_type: &str, data: &[u8]) -> Value {
     serde_json::from_str(&wrap_with(content_type, data, &[])).unwrap()
 }
 
+/// `serde_json` would read the object as the JSON in its string, so schemas and routing rules would not see what the app gets.
+#[test]
+fn json_that_serde_reads_as_something_else_is_refused() {
+    let event = Bytes::from_static(br#"{"id":"1","data":{"$serde_json::private::RawValue":"1"}}"#);
+    for content_type in ["application/json", super::CONTENT_TYPE] {
+        let wrapped = names().wrap(&origin(), content_type, &event, &BTreeMap::new());
+        assert!(wrapped.is_err(), "{content_type}");
+    }
+}
+
 fn parse(json: &str) -> Envelope {
     Envelope::parse(&Bytes::copy_from_slice(json.as_bytes())).unwrap()
 }
