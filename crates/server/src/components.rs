@@ -148,8 +148,12 @@ impl Components {
         if self.endpoints.is_empty() {
             return None;
         }
+        let endpoints = self.of::<HttpEndpoint>();
+        if !address.contains('%') {
+            return endpoints.get(address).cloned();
+        }
         let name = percent_decode_str(address).decode_utf8().ok()?;
-        self.of::<HttpEndpoint>().get(&*name).cloned()
+        endpoints.get(&*name).cloned()
     }
 
     /// The components of the kind `T`.

@@ -101,7 +101,8 @@ impl Tree {
     }
 
     /// The slot with `key`.
-    pub(super) fn find(&self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
+    #[cfg(test)]
+    fn find(&self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
         self.place(keys, key).taken()
     }
 
@@ -151,9 +152,8 @@ impl Tree {
         }
     }
 
-    /// Removes the slot with `key`.
+    /// Removes the slot with `key`. Shared nodes on the way are copied also if there is none.
     pub(super) fn remove(&mut self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
-        self.find(keys, key)?;
         let removed = Arc::make_mut(&mut self.root).remove(keys, key);
         while self.root.children.len() == 1 {
             let only = self.root.children[0].clone();
@@ -198,6 +198,7 @@ impl Tree {
     }
 }
 
+#[cfg(test)]
 impl Place {
     fn taken(self) -> Option<u32> {
         match self {
@@ -287,7 +288,7 @@ impl Node {
         }
     }
 
-    /// Removes `key`, which must be there.
+    /// Removes `key`.
     fn remove(&mut self, keys: &impl Keys, key: &[u8]) -> Option<u32> {
         if self.children.is_empty() {
             let at = self.entries.search(keys, key).ok()?;

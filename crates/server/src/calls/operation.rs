@@ -9,7 +9,7 @@ use crate::{
     host::{Host, settings::Settings},
     metrics::policies::Direction,
     names,
-    trace::{Trace, add_binary},
+    trace::{Trace, push_binary},
 };
 use http::{HeaderMap, HeaderName, Method, Response};
 use outrigger_calls::{
@@ -260,9 +260,7 @@ fn edits<'a>(host: &'a Host, callee: &Callee, trace: &Trace) -> HeaderEdits<'a> 
     }
 
     if callee.is_grpc_app() {
-        let mut headers = HeaderMap::from_iter(set.iter().cloned());
-        add_binary(&mut headers);
-        set = headers.into_iter().filter_map(|(name, value)| Some((name?, value))).collect();
+        push_binary(&mut set);
     }
     if let Target::App(instances) = &callee.target {
         let [app_id, namespace] = &host.caller.headers;

@@ -57,12 +57,12 @@ fn from_outside(mut edits: HeaderEdits<'_>, keeps_mark: bool) -> HeaderEdits<'_>
 }
 
 /// An id alone also finds an app of another namespace. That is a convenience for apps, and no backend of a route.
-async fn resolve_backend(
+fn check_namespace(
     host: &Host,
     name: &str,
     headers: &HeaderMap,
-) -> Result<Callee, CallError> {
-    let callee = resolve(host, name, headers, None).await?;
+    callee: &Callee,
+) -> Result<(), CallError> {
     let is_elsewhere = matches!(&callee.target, Target::App(app) if !app.is_of(&host.namespace));
     if is_elsewhere && !name.contains('.') && host.directory.in_cell(name, headers)?.is_none() {
         return Err(CallError::NotFound {
@@ -70,7 +70,7 @@ async fn resolve_backend(
             namespace: host.namespace.to_string(),
         });
     }
-    Ok(callee)
+    Ok(())
 }
 
 /// The failure of a call of `OnInvoke`, as the error of any other call from outside.
@@ -128,7 +128,13 @@ impl<'a> OutsideCall<'a> {
         trace: &Trace,
     ) -> Result<Reply, CallError> {
         let Self { backend, path, is_grpc, method, .. } = self;
-        let callee = resolve_backend(host, backend, &self.headers).await;
+        // Only borrowed from here on: each move would copy several hundred bytes.
+        let mut callee = resolve(host, backend, &self.headers, None).await;
+        if let Ok(found) = &callee
+            && let Err(error) = check_namespace(host, backend, &self.headers, found)
+        {
+            callee = Err(error);
+        }
         if !is_grpc && callee.as_ref().is_ok_and(|callee| callee.is_grpc_app()) {
             let [app_id, _] = &host.caller.headers;
             self.headers.insert(VIA_GATEWAY, app_id.clone());
@@ -149,14 +155,20 @@ impl<'a> OutsideCall<'a> {
 
         let mut observed =
             ObservedCall::begin(host, trace, backend, method.as_str(), self.operation);
-        let mut callee = callee.inspect_err(|error| observed.unresolved(error))?;
+        let callee = match callee {
+            Ok(ref mut callee) => callee,
+            Err(error) => {
+                observed.unresolved(&error);
+                return Err(error);
+            }
+        };
         callee.has_deadline = self.timeouts.deadline().is_some();
 
         let target = host.invoker.outbound().backend(&callee.target);
         let targets = MarkedTargets(FallbackTargets { host, trace, is_grpc });
         // In a block, so that the future keeps no room for the defaults.
         let call = {
-            let defaults = invocation(host, trace, &callee, path, None);
+            let defaults = invocation(host, trace, callee, path, None);
             Invocation {
                 target: &target,
                 method: method.clone(),
@@ -175,7 +187,7 @@ impl<'a> OutsideCall<'a> {
 
         let answer =
             if is_grpc { host.invoker.proxy(call).await } else { host.invoker.invoke(call).await };
-        record_result(host, trace, &callee, &answer);
+        record_result(host, trace, callee, &answer);
 
         let mut answer = answer.map_err(|error| callee.reported_error(error));
         let status = match &answer {
@@ -185,7 +197,7 @@ impl<'a> OutsideCall<'a> {
                 .map_or(reply.status(), |code| http_of(tonic::Code::from_bytes(code.as_bytes()))),
             Err(error) => fault(backend, error).http(),
         };
-        observed.end(&callee, &method, status, answer.as_mut().ok());
+        observed.end(callee, &method, status, answer.as_mut().ok());
         answer
     }
 }

@@ -362,12 +362,23 @@ impl Started {
 
 /// Adds the trace context of `headers` in binary form too, the only form that some gRPC clients know.
 pub fn add_binary(headers: &mut HeaderMap) {
+    if let Some(value) = headers.get(&TRACEPARENT).and_then(to_binary_header) {
+        headers.insert(&GRPC_TRACE_BIN, value);
+    }
+}
+
+/// The same for a list of headers.
+pub(crate) fn push_binary(list: &mut Vec<(HeaderName, HeaderValue)>) {
+    let parent = list.iter().find(|(name, _)| *name == TRACEPARENT);
+    if let Some(value) = parent.and_then(|(_, value)| to_binary_header(value)) {
+        list.push((GRPC_TRACE_BIN.clone(), value));
+    }
+}
+
+/// The `grpc-trace-bin` for a `traceparent`.
+fn to_binary_header(parent: &HeaderValue) -> Option<HeaderValue> {
     use base64::{Engine, engine::general_purpose};
-    let parent = headers.get(&TRACEPARENT).and_then(|value| value.to_str().ok());
-    let Some(TraceContext { trace_id, span_id, sampled }) = parent.and_then(TraceContext::parse)
-    else {
-        return;
-    };
+    let TraceContext { trace_id, span_id, sampled } = TraceContext::parse(parent.to_str().ok()?)?;
     let mut bytes = [0; BINARY_BYTES];
     bytes[2..18].copy_from_slice(&trace_id.to_be_bytes());
     bytes[18] = 1;
@@ -375,11 +386,8 @@ pub fn add_binary(headers: &mut HeaderMap) {
     bytes[27..].copy_from_slice(&[2, u8::from(sampled)]);
 
     let mut text = [0; 2 * BINARY_BYTES];
-    if let Ok(length) = general_purpose::STANDARD_NO_PAD.encode_slice(bytes, &mut text)
-        && let Ok(value) = HeaderValue::from_bytes(&text[..length])
-    {
-        headers.insert(&GRPC_TRACE_BIN, value);
-    }
+    let length = general_purpose::STANDARD_NO_PAD.encode_slice(bytes, &mut text).ok()?;
+    HeaderValue::from_bytes(&text[..length]).ok()
 }
 
 /// `grpc-trace-bin`: version 0, then fields 0 (trace id, 16 bytes), 1 (span id, 8 bytes) and 2 (options, 1 byte).

@@ -152,6 +152,9 @@ pub(super) fn head(input: &mut BytesMut, is_for_head: bool) -> Result<Option<Hea
     Ok(None)
 }
 
+/// Room for the fields that are added to a response, and to the next request, for which a listener reuses the map. Growing costs ten times as much.
+const SPARE_FIELDS: usize = 8;
+
 /// The `fields` that were parsed from `text`.
 fn header_map(
     text: &[u8],
@@ -160,7 +163,7 @@ fn header_map(
 ) -> Result<HeaderMap, Http1Error> {
     // The values share one copy, so that a response that is kept does not keep the connection's buffer.
     let shared = Bytes::copy_from_slice(text);
-    let mut headers = HeaderMap::with_capacity(fields.len());
+    let mut headers = HeaderMap::with_capacity(fields.len() + SPARE_FIELDS);
     for field in fields {
         let name = header_name(field.name).ok_or(httparse::Error::HeaderName)?;
         let value = match field.value.len() {
