@@ -30,7 +30,8 @@ const CLIENTS: usize = 16;
 /// The requests of one round.
 const REQUESTS: usize = 1_600;
 /// The cheapest round counts. The first one opens connections and fills caches, and any may include background work.
-const ROUNDS: usize = 4;
+/// About every other round of deliveries includes a sweep, which costs a tenth as much.
+const ROUNDS: usize = 8;
 const VALUE_BYTES: usize = 128;
 const APP_ID: &str = "app";
 const STORE: &str = "statestore";
