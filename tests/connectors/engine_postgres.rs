@@ -112,6 +112,12 @@ async fn add(engine: &Engine) -> Result<u64> {
     Ok(engine.commit(Transaction { writes, ..Transaction::default() }).await?.revision)
 }
 
+async fn put_a_key(engine: &Engine) -> Result<()> {
+    let put = Write::Put { key: "k".into(), value: "v".into(), expires_at: None };
+    engine.commit(Transaction { writes: vec![put], ..Transaction::default() }).await?;
+    Ok(())
+}
+
 async fn counter(engine: &Engine) -> Result<i64> {
     let value =
         engine.snapshot(Level::Linearizable).await?.get(b"n").await?.context("no counter")?;
@@ -183,6 +189,86 @@ async fn is_strictly_serializable_behind_pgbouncer() -> Result<()> {
         Engine::open(to(&url).unwrap(), "exam", world).await.unwrap() as Arc<dyn KeySpace>
     });
     suite.histories(1).await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn is_strictly_serializable_with_paced_writes() {
+    let suite = Suite::new(TokioWorld::new(), |world: Arc<dyn World>| async move {
+        let connect = schema(Postgres::shared().unwrap()).unwrap();
+        let engine = Engine::open(connect, "exam", world).await.unwrap();
+        engine.pace_writes();
+        engine as Arc<dyn KeySpace>
+    });
+    suite.histories(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn statements_are_prepared_except_behind_pgbouncer() -> Result<()> {
+    let server = Postgres::shared()?;
+    let (_pgbouncer, pooled) = server.pgbouncer()?;
+    // Only the writer's own session can see its statements.
+    let record = "create function has_prepared() returns bool language sql as \
+            'select exists (select from pg_prepared_statements where generic_plans + custom_plans > 0)'; \
+        alter table outrigger_entry add prepared bool; \
+        alter table outrigger_entry alter prepared set default has_prepared()";
+    for (port, expected) in [(server.port, "t"), (pooled, "f")] {
+        let (database, _) = server.database()?;
+        let url = format!("postgres://postgres@127.0.0.1:{port}/{database}");
+        let engine = open(&to(&url)?, "one").await?;
+        server.sql(&database, record)?;
+        put_a_key(&engine).await?;
+        assert_eq!(server.sql(&database, "select prepared from outrigger_entry")?, expected);
+        engine.close().await;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_for_an_empty_table_is_not_used_for_a_large_one() -> Result<()> {
+    const ROWS: u64 = 20_000;
+    let server = Postgres::shared()?;
+    let (database, url) = server.database()?;
+    let engine = open(&to(&url)?, "one").await?;
+    // Enough for the server to settle on a general plan. Each commit makes the next read begin a transaction.
+    let look_up = async || {
+        for _ in 0..30 {
+            put_a_key(&engine).await?;
+            engine.snapshot(Level::Linearizable).await?.get(b"k").await?;
+        }
+        anyhow::Ok(())
+    };
+    let analyze = "alter table outrigger_entry set (autovacuum_enabled = off); \
+        insert into outrigger_entry values ('first', '', 1); analyze outrigger_entry";
+    server.sql(&database, analyze)?;
+    look_up().await?;
+
+    let fill = format!(
+        "insert into outrigger_entry select n::text::bytea, '', 1 from generate_series(1, {ROWS}) as n"
+    );
+    server.sql(&database, &fill)?;
+    look_up().await?;
+
+    // A session has reported its statistics when it has ended.
+    engine.close().await;
+    let end_sessions = "select pg_terminate_backend(pid, 10000) from pg_stat_activity \
+        where datname = current_database() and pid <> pg_backend_pid()";
+    server.sql(&database, end_sessions)?;
+    let scanned = "select seq_tup_read from pg_stat_user_tables where relname = 'outrigger_entry'";
+    let scanned: u64 = server.sql(&database, scanned)?.parse()?;
+    ensure!(scanned < ROWS, "{scanned} rows were read without the index");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_reader_does_not_wait_for_a_lock_against_writes() -> Result<()> {
+    let connect = schema(Postgres::shared()?)?;
+    let engine = open(&connect, "one").await?;
+    add(&engine).await?;
+    let (indexing, driver) = connect().await?;
+    drop(TokioWorld::new().spawn("indexing", driver));
+    indexing.batch_execute("begin; create index on outrigger_entry (revision)").await?;
+    assert_eq!(counter(&engine).await?, 1);
     Ok(())
 }
 

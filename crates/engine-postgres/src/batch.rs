@@ -2,13 +2,17 @@
 
 use crate::{
     holder::{commit_id_cutoff, encode_commit_id},
-    schema::{self, INDEXED_BYTES_MAX, Parameter, ms, signed},
+    schema::{self, INDEXED_BYTES_MAX, Parameter, TypedSql, ms, signed},
+    session::Session,
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use outrigger_keyspace::{Committed, KeyRange, Value, sequencer::Plan};
 use std::{collections::BTreeMap, ops::Bound};
-use tokio_postgres::{Client, Error, types::Type};
+use tokio_postgres::{
+    Client, Error,
+    types::{ToSql, Type},
+};
 
 /// The ranges to clear, and then the new value of each key (`None` deletes it).
 pub(crate) struct Batch {
@@ -64,7 +68,7 @@ impl Batch {
     /// have.
     pub(crate) async fn write(
         &self,
-        client: &Client,
+        client: &Session,
         epoch: i64,
         has_long: bool,
     ) -> Result<(), Error> {
@@ -72,17 +76,12 @@ impl Batch {
         let revision = signed(self.last.revision);
         let time = ms(self.last.time);
         let before = signed(self.before.revision);
-        let head: [Parameter<'_>; 4] = [
-            (&revision, Type::INT8),
-            (&time, Type::INT8),
-            (&epoch, Type::INT8),
-            (&before, Type::INT8),
-        ];
+        let head: [&(dyn ToSql + Sync); 4] = [&revision, &time, &epoch, &before];
 
         // Pipelined: one round trip. A failed statement rolls the whole transaction back.
         let mut steps: Vec<BoxFuture<'_, Result<(), Error>>> = vec![
-            Box::pin(client.batch_execute(schema::BEGIN_DURABLE)),
-            Box::pin(async { client.query_typed(schema::ADVANCE_HEAD, &head).await.map(drop) }),
+            Box::pin(client.batch_execute("BEGIN")),
+            Box::pin(async { client.run(&schema::ADVANCE_HEAD, &head).await.map(drop) }),
         ];
         for clear in &self.clears {
             steps.push(Box::pin(delete_range(client, "outrigger_entry", clear)));
@@ -136,10 +135,9 @@ async fn delete_range(client: &Client, table: &str, range: &KeyRange) -> Result<
 }
 
 /// The changes to one table, column by column.
-#[derive(Default)]
 pub(crate) struct Rows<'a> {
-    /// The delete statement and the put statement.
-    statements: [&'static str; 2],
+    delete: &'static str,
+    put: &'static TypedSql,
     deleted: Vec<&'a [u8]>,
     keys: Vec<&'a [u8]>,
     values: Vec<&'a [u8]>,
@@ -148,11 +146,25 @@ pub(crate) struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
+    fn new(delete: &'static str, put: &'static TypedSql) -> Self {
+        Self {
+            delete,
+            put,
+            deleted: Vec::new(),
+            keys: Vec::new(),
+            values: Vec::new(),
+            revisions: Vec::new(),
+            expiries: Vec::new(),
+        }
+    }
+
     pub(crate) fn by_table(
         rows: impl Iterator<Item = (&'a Bytes, Option<&'a Value>)>,
     ) -> [Self; 2] {
-        let mut tables = [[schema::DELETE, schema::PUT], [schema::DELETE_LONG, schema::PUT_LONG]]
-            .map(|statements| Self { statements, ..Self::default() });
+        let mut tables = [
+            Self::new(schema::DELETE, &schema::PUT),
+            Self::new(schema::DELETE_LONG, &schema::PUT_LONG),
+        ];
         for (key, value) in rows {
             let is_long = key.len() > INDEXED_BYTES_MAX;
             let table = &mut tables[usize::from(is_long)];
@@ -170,25 +182,22 @@ impl<'a> Rows<'a> {
         tables
     }
 
-    pub(crate) fn steps<'b>(&'b self, client: &'b Client) -> Vec<BoxFuture<'b, Result<(), Error>>> {
-        let [delete, put] = self.statements;
+    pub(crate) fn steps<'b>(
+        &'b self,
+        client: &'b Session,
+    ) -> Vec<BoxFuture<'b, Result<(), Error>>> {
         let mut steps: Vec<BoxFuture<'_, _>> = Vec::new();
         if !self.deleted.is_empty() {
             steps.push(Box::pin(async move {
                 let deleted: [Parameter<'_>; 1] = [(&self.deleted, Type::BYTEA_ARRAY)];
-                client.execute_typed(delete, &deleted).await.map(drop)
+                client.execute_typed(self.delete, &deleted).await.map(drop)
             }));
         }
 
         if !self.keys.is_empty() {
             steps.push(Box::pin(async move {
-                let rows: [Parameter<'_>; 4] = [
-                    (&self.keys, Type::BYTEA_ARRAY),
-                    (&self.values, Type::BYTEA_ARRAY),
-                    (&self.revisions, Type::INT8_ARRAY),
-                    (&self.expiries, Type::INT8_ARRAY),
-                ];
-                client.execute_typed(put, &rows).await.map(drop)
+                let Self { keys, values, revisions, expiries, .. } = self;
+                client.run(self.put, &[keys, values, revisions, expiries]).await.map(drop)
             }));
         }
         steps

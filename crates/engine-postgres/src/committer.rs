@@ -1,5 +1,5 @@
 //! Group commit: the task that sequences and writes all commits. Those that queue up during one SQL transaction go into the
-//! next.
+//! next, as do those of any [pause](crate::pacing) after it.
 
 use crate::{
     Connect, Shared,
@@ -8,9 +8,11 @@ use crate::{
     failover::FailoverWatch,
     holder::{self, Held},
     latest::LatestCache,
+    pacing::Pacing,
     pool::Pool,
     replication,
     schema::{self, CLAIM_TTL, Parameter, signed, unsigned},
+    session::Session,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, Wall, within};
@@ -48,7 +50,7 @@ pub(crate) struct Committer {
     connect: Connect,
     readers: Arc<Pool>,
     /// `None` after an error.
-    client: Option<Client>,
+    client: Option<Session>,
     name: String,
     epoch: i64,
     sequencer: Sequencer,
@@ -63,6 +65,8 @@ pub(crate) struct Committer {
     last: Committed,
     renewed_at: Mono,
     clock_read_at: Mono,
+    /// How long the SQL transaction of this round has taken; `None` if it had none.
+    write_took: Option<Duration>,
     shared: Arc<Shared>,
 }
 
@@ -108,12 +112,14 @@ impl Committer {
             last,
             renewed_at,
             clock_read_at: renewed_at,
+            write_took: None,
             shared,
         }
     }
 
     pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
         let mut pending = Vec::new();
+        let mut pacing = Pacing::default();
         let world = Arc::clone(&self.shared.world);
         let mut watch = FailoverWatch::new(Arc::clone(&self.connect), self.epoch, world);
         self.publish_next_expiry();
@@ -138,6 +144,8 @@ impl Committer {
             let Round { commits, advances, closing } = take_round(&mut pending);
             let results = self.commit_batch(&commits, &mut watch).await;
             self.publish_next_expiry();
+            // Counted before the replies, after which the same writers may come again.
+            let writers = commits.len() + pending.len() + requests.len();
             for ((_, reply), result) in commits.into_iter().zip(results) {
                 drop(reply.send(result));
             }
@@ -152,6 +160,18 @@ impl Committer {
                 self.release_claim().await;
                 let _gone = done.send(());
                 return;
+            }
+
+            if let Some(took) = self.write_took.take()
+                && self.shared.paces_writes.load(Ordering::Relaxed)
+                && let Some(pause) = pacing.pause_after(took, writers)
+            {
+                // A read or the shutdown waits for any other request.
+                let is_commit = |request: &Request| matches!(request, Request::Commit(..));
+                let world = &*self.shared.world;
+                pause
+                    .gather(world, &mut requests, &mut pending, BATCH_COMMITS_MAX, is_commit)
+                    .await;
             }
         }
     }
@@ -246,6 +266,7 @@ impl Committer {
                 return Err(error.into());
             }
             self.renewed_at = now;
+            self.write_took = Some(self.shared.world.mono().since(now));
         }
 
         let plans = std::mem::take(plans);
@@ -309,7 +330,7 @@ impl Committer {
     }
 
     /// A new connection, or else one of the readers', which may have all that the server allows.
-    async fn connection(&self) -> Result<Client, Error> {
+    async fn connection(&self) -> Result<Session, Error> {
         let world = &*self.shared.world;
         match connection::open(&self.connect, world).await {
             Err(error) if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) => {
@@ -317,12 +338,12 @@ impl Committer {
                 let client = within(world, due, self.readers.give_up_connection()).await;
                 client.ok().flatten().ok_or(error)
             }
-            opened => opened,
+            opened => Session::prepare(opened?).await,
         }
     }
 
     /// Reconnects, and returns the database's revision: that of the last commit, or that of the unconfirmed batch.
-    async fn reconnect(&mut self) -> Result<(Client, u64), AttemptFailure> {
+    async fn reconnect(&mut self) -> Result<(Session, u64), AttemptFailure> {
         let client = self.connection().await?;
         // As a write, this waits for a transaction still in progress, and until a synchronous standby has the state it
         // reads.

@@ -30,8 +30,8 @@ pub(crate) fn message_of(error: &Error) -> String {
 pub(crate) fn is_transient(error: &Error) -> bool {
     let Some(db_error) = error.as_db_error() else { return true };
     // Connection exceptions (all errors of PgBouncer), serialization failures, shutdown, too many connections, a read-only
-    // server, a lock timeout, and the failed check in `schema::ADVANCE_HEAD`.
-    let codes = ["08", "40", "57P", "53300", "25006", "55P03", "22012"];
+    // server, a lock timeout, a prepared statement that a proxy has lost, and the failed check in `schema::ADVANCE_HEAD`.
+    let codes = ["08", "40", "57P", "53300", "25006", "55P03", "26000", "22012"];
     matches!(db_error.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
         || codes.iter().any(|code| db_error.code().code().starts_with(code))
 }

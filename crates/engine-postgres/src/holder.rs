@@ -6,6 +6,7 @@ use crate::{
     origin,
     replication::report_failover,
     schema::{self, Parameter, ms, signed, unsigned},
+    session::Session,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Wall, World};
@@ -22,7 +23,7 @@ const UNFINISHED_RESTORE: &str =
 
 /// The initial state of a new holder.
 pub(crate) struct Held {
-    pub(crate) client: Client,
+    pub(crate) client: Session,
     pub(crate) epoch: i64,
     pub(crate) last: Committed,
     pub(crate) has_long: bool,
@@ -136,6 +137,7 @@ pub(crate) async fn hold(
     }
     origin::record(&client).await?;
     let sequencer = sequencer(&client, last, &**world).await?;
+    let client = Session::prepare(client).await?;
     Ok(Held { client, epoch: row.get(0), last, has_long: row.get(3), sequencer })
 }
 

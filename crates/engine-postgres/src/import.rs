@@ -5,6 +5,7 @@ use crate::{
     batch::Rows,
     connection, holder,
     schema::{self, Parameter, ms, signed},
+    session::Session,
 };
 use outrigger_kernel::World;
 use outrigger_keyspace::{Direction, KeyRange, KeySpace, Level, ReadError};
@@ -86,12 +87,13 @@ pub async fn import(
     source: &dyn KeySpace,
     world: &dyn World,
 ) -> Result<(), ImportError> {
-    let client = connection::open(connect, world).await?;
+    let client = Session::unprepared(connection::open(connect, world).await?);
     holder::prepare(&client).await?;
     // Checked before locking too: the lock would stall a runtime that uses the database. A runtime that starts
     // meanwhile waits for the lock.
     check_free(&client).await?;
-    client.batch_execute(schema::BEGIN_DURABLE).await?;
+    client.batch_execute("BEGIN").await?;
+    client.batch_execute(schema::WAIT_FOR_DISK).await?;
     client.batch_execute("LOCK TABLE outrigger_head").await?;
     check_free(&client).await?;
 

@@ -46,10 +46,9 @@ impl LatestCache {
             return Ok(());
         }
 
-        let sql = schema::find(true);
         let slices: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
         let values: [Parameter<'_>; 1] = [(&slices, Type::BYTEA_ARRAY)];
-        let rows = client.query_typed(&sql, &values).await?;
+        let rows = client.query_typed(schema::FIND, &values).await?;
         self.values.extend(keys.into_iter().map(|key| (key, None)));
         for row in &rows {
             self.values.insert(Bytes::copy_from_slice(row.get(0)), Some(value(row)));

@@ -33,11 +33,13 @@ mod import;
 mod latest;
 mod lookups;
 mod origin;
+mod pacing;
 mod peek;
 mod pool;
 mod readers;
 mod replication;
 mod schema;
+mod session;
 mod standbys;
 
 pub use error::OpenError;
@@ -100,6 +102,8 @@ pub(crate) struct Shared {
     pub(crate) next_due: AtomicU64,
     /// Whether there are keys too long for the index.
     pub(crate) has_long: AtomicBool,
+    /// See [`Postgres::pace_writes`].
+    pub(crate) paces_writes: AtomicBool,
     /// Why the engine has failed permanently.
     pub(crate) failed: watch::Sender<Option<String>>,
 }
@@ -153,6 +157,7 @@ impl Postgres {
             visible: watch::Sender::new(held.last.revision),
             next_due: AtomicU64::new(0),
             has_long: AtomicBool::new(held.has_long),
+            paces_writes: AtomicBool::new(false),
             failed: watch::Sender::new(None),
             world: Arc::clone(&world),
         });
@@ -162,6 +167,11 @@ impl Postgres {
         let committer = Committer::new(connect, Arc::clone(&pool), name, held, Arc::clone(&shared));
         drop(world.spawn("PostgreSQL committer", Box::pin(committer.run(receiver))));
         Ok(Arc::new(Self { requests, pool, shared }))
+    }
+
+    /// Lets commits wait for up to 10 ms while the server is busy, so that it gets fewer and larger transactions.
+    pub fn pace_writes(&self) {
+        self.shared.paces_writes.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the engine has failed permanently, and returns the reason: another runtime holds the database.

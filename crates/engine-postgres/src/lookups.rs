@@ -1,6 +1,6 @@
 //! [`Lookups`]: the reads of a few keys each in one transaction. Those that queue up together go into one query.
 //!
-//! The server parses and plans every query, which costs it far more than finding a few more keys.
+//! A query costs the server far more than finding a few more keys.
 
 use crate::error::ReadFailure;
 use bytes::Bytes;
@@ -34,8 +34,10 @@ impl Lookups {
     where
         F: Future<Output = Found> + Send + 'static,
     {
-        let (sender, mut receiver) = mpsc::channel::<Lookup>(BATCH_MAX);
-        let batches = stream::poll_fn(move |cx| receiver.poll_recv(cx)).ready_chunks(BATCH_MAX);
+        let (sender, receiver) = mpsc::channel(BATCH_MAX);
+        let batches = stream::unfold(receiver, async |mut receiver| {
+            Some((next_batch(&mut receiver).await?, receiver))
+        });
         let serve = batches.for_each_concurrent(PIPELINED_MAX, move |batch| {
             let keys = BTreeSet::from_iter(batch.iter().flat_map(|lookup| &lookup.keys));
             let fetching = fetch(keys.into_iter().cloned().collect());
@@ -51,6 +53,15 @@ impl Lookups {
         drop(self.0.send(Lookup { keys: keys.to_vec(), reply }).await);
         response.await.unwrap_or(Err(ReadFailure::Ended))
     }
+}
+
+/// `None` when no more lookups can come.
+async fn next_batch(receiver: &mut mpsc::Receiver<Lookup>) -> Option<Vec<Lookup>> {
+    let mut batch = vec![receiver.recv().await?];
+    // The scheduler runs this task next, before the other readers that the same commit or response has woken.
+    tokio::task::yield_now().await;
+    batch.extend(std::iter::from_fn(|| receiver.try_recv().ok()).take(BATCH_MAX - 1));
+    Some(batch)
 }
 
 /// Gives each lookup its own rows.

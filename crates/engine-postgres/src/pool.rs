@@ -11,6 +11,7 @@ use crate::{
     error::ReadFailure,
     lookups::Lookups,
     schema::{self, Parameter, unsigned},
+    session::Session,
 };
 use bytes::Bytes;
 use outrigger_kernel::{Deadline, Mono, World, within};
@@ -24,7 +25,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
-use tokio_postgres::{Client, Error, Row, types::Type};
+use tokio_postgres::{Error, Row, types::Type};
 
 /// With the committer's connection, these fit into PgBouncer's default pool of 20.
 const CONNECTIONS: usize = 16;
@@ -40,7 +41,11 @@ const OPENING_WAIT: Duration = Duration::from_millis(50);
 const LOOKUP_KEYS_MAX: usize = 32;
 
 /// The timeout keeps a forgotten snapshot, or one of a paused process, from holding up the server's vacuum.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET LOCAL idle_in_transaction_session_timeout = '60s'";
+/// The plan of a prepared statement is kept while its table grows, so it must use the index also while the table is small.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
+    SET LOCAL idle_in_transaction_session_timeout = '60s'; SET LOCAL enable_seqscan = off";
+/// The table of long keys has no index. The penalty for scanning it would spoil the plan, and set off the JIT compiler.
+const ALLOW_TABLE_SCANS: &str = "SET LOCAL enable_seqscan = on";
 
 /// What a snapshot asks for.
 #[derive(Clone, Copy)]
@@ -59,6 +64,20 @@ impl<'a> Query<'a> {
             Self::Keys(_) | Self::Sql(..) => None,
         }
     }
+
+    async fn send(self, client: &Session, has_long: bool) -> Result<Vec<Row>, Error> {
+        match self {
+            Self::Sql(sql, values) => client.query_typed(&sql(has_long), values).await,
+            Self::Keys(keys) => {
+                let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
+                if has_long {
+                    client.query_typed(schema::FIND, &[(&keys, Type::BYTEA_ARRAY)]).await
+                } else {
+                    client.run(&schema::FIND_INDEXED, &[&keys]).await
+                }
+            }
+        }
+    }
 }
 
 pub(crate) struct Pool {
@@ -66,7 +85,7 @@ pub(crate) struct Pool {
     /// The epoch in which this process holds the database. A higher one there means that it has been replaced.
     epoch: i64,
     /// The connections that are in no transaction.
-    idle: Mutex<Vec<Client>>,
+    idle: Mutex<Vec<Session>>,
     /// The open transactions, oldest first.
     transactions: watch::Sender<Vec<Weak<Pinned>>>,
     /// The last transaction that a lookup has begun, until its first response has come.
@@ -165,16 +184,17 @@ impl Pool {
         pinned.serves(floor, self.world().mono()).then_some(pinned)
     }
 
-    async fn query(&self, client: &Client, query: Query<'_>) -> Result<Vec<Row>, Error> {
+    async fn query(&self, client: &Session, query: Query<'_>) -> Result<Vec<Row>, Error> {
         loop {
             let has_long = self.has_long_keys();
-            let rows = match query {
-                Query::Sql(sql, values) => client.query_typed(&sql(has_long), values).await?,
-                Query::Keys(keys) => {
-                    let sql = schema::find(has_long);
-                    let keys = Vec::from_iter(keys.iter().map(|key| &key[..]));
-                    client.query_typed(&sql, &[(&keys, Type::BYTEA_ARRAY)]).await?
-                }
+            let rows = if has_long {
+                let (allowed, rows) = futures_util::join!(
+                    client.batch_execute(ALLOW_TABLE_SCANS),
+                    query.send(client, has_long),
+                );
+                allowed.and(rows)?
+            } else {
+                query.send(client, has_long).await?
             };
             // The first long key may have been committed just before the transaction began.
             if has_long == self.has_long_keys() {
@@ -190,18 +210,18 @@ impl Pool {
     }
 
     /// Takes a connection out of the pool, for the committer. Waits in line with the readers.
-    pub(crate) async fn give_up_connection(&self) -> Option<Client> {
+    pub(crate) async fn give_up_connection(&self) -> Option<Session> {
         let _turn = self.permits.acquire().await;
         self.idle.lock().pop()
     }
 
     /// Opens a connection. After a refusal the caller keeps its permit for a while, so that waiting readers do not flood the server.
-    async fn connect(&self) -> Result<Client, ReadFailure> {
+    async fn connect(&self) -> Result<Session, ReadFailure> {
         let opened = connection::open(&self.connect, self.world()).await;
         if opened.as_ref().is_err_and(|error| error.as_db_error().is_some()) {
             self.world().sleep(10 * RETRY_DELAY).await;
         }
-        Ok(opened?)
+        Ok(Session::prepare(opened?).await?)
     }
 
     /// Begins a transaction and reads from it, in one round trip.
@@ -226,10 +246,10 @@ impl Pool {
         let begun = self.world().mono();
         let (started, head, rows) = futures_util::join!(
             client.batch_execute(BEGIN),
-            client.query_typed_one("SELECT revision, epoch FROM outrigger_head", &[]),
+            client.run(&schema::READ_REVISION, &[]),
             self.query(&client, query),
         );
-        let head = started.and(head)?;
+        let head = started.and(head)?.pop().ok_or(ReadFailure::Behind)?;
         let rows = rows?;
 
         let revision = unsigned(head.get(0));
@@ -338,7 +358,7 @@ struct Lease {
 }
 
 struct HeldConnection {
-    client: Client,
+    client: Session,
     /// The semaphore that it is of tells whether the connection is parked.
     permit: OwnedSemaphorePermit,
 }

@@ -10,7 +10,7 @@
 //! | `outrigger_origin` | one row: where the last holder found these tables, which tells a restored dump from the original |
 //! | `outrigger_loss` | a row for each time that acknowledged commits were lost, or with 0 commits may have been; made with the first |
 //!
-//! No statement is prepared by name and no setting outlives its transaction, so that poolers in transaction mode work.
+//! No setting outlives its transaction, and behind a pooler no statement is prepared by name, so that poolers in transaction mode work.
 
 use outrigger_kernel::Wall;
 use std::time::Duration;
@@ -21,6 +21,12 @@ use tokio_postgres::{
 
 /// A parameter of a statement, with its type.
 pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+/// A statement with the types of its parameters.
+pub(crate) struct TypedSql {
+    pub(crate) text: &'static str,
+    pub(crate) types: &'static [Type],
+}
 
 /// The layout of these tables. A newer one is refused.
 pub(crate) const LAYOUT: i32 = 1;
@@ -88,6 +94,10 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity, outrigger_head AS head
 WHERE backend_xid = head.xmax AND wait_event = 'ClientRead' AND xact_start < clock_timestamp() - interval '1 second'
   AND until_ms < (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
 
+/// The condition lets it use the index.
+pub(crate) static READ_REVISION: TypedSql =
+    TypedSql { text: "SELECT revision, epoch FROM outrigger_head WHERE one", types: &[] };
+
 pub(crate) const READ_HEAD: &str = "SELECT layout, holder, timeline FROM outrigger_head";
 
 /// Whether commits wait for a standby, and whether one is connected. Users without `pg_monitor` see no `sync_state`.
@@ -123,30 +133,56 @@ WHERE holder = $1 AND until_ms < (extract(epoch FROM clock_timestamp()) * 1000):
 
 pub(crate) const IMPORTED: &str = "UPDATE outrigger_head SET holder = '', epoch = epoch + 1, revision = greatest(revision, $1), time_ms = greatest(time_ms, $2)";
 
-/// Begins a transaction whose commit waits for the disk, also where the server, the database or the role is tuned not to wait.
-pub(crate) const BEGIN_DURABLE: &str = "
-BEGIN; SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'";
+/// Makes the commit of this transaction wait for the disk, also where the server, the database or the role is tuned not to wait.
+pub(crate) const WAIT_FOR_DISK: &str = "
+SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'";
 
 /// Advances the head and renews the claim. Divides by zero, which aborts the transaction, if the holder was replaced or
-/// the database is at another revision.
-pub(crate) const ADVANCE_HEAD: &str = "
+/// the database is at another revision. It includes [`WAIT_FOR_DISK`].
+pub(crate) static ADVANCE_HEAD: TypedSql = TypedSql {
+    text: "
 WITH held AS (UPDATE outrigger_head SET revision = $1, time_ms = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000
   WHERE epoch = $3 AND revision = $4 RETURNING 1)
-SELECT 1 / count(*) FROM held";
+SELECT 1 / count(*),
+  (SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off')
+FROM held",
+    types: &[Type::INT8, Type::INT8, Type::INT8, Type::INT8],
+};
 
 pub(crate) const RELEASE_CLAIM: &str = "UPDATE outrigger_head SET until_ms = 0 WHERE epoch = $1";
 
-pub(crate) const PUT: &str = "
+/// Keys, values, revisions and expiry times.
+const ENTRY_COLUMNS: &[Type] =
+    &[Type::BYTEA_ARRAY, Type::BYTEA_ARRAY, Type::INT8_ARRAY, Type::INT8_ARRAY];
+pub(crate) static PUT: TypedSql = TypedSql {
+    text: "
 INSERT INTO outrigger_entry SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[])
-ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision, expires_ms = excluded.expires_ms";
-pub(crate) const PUT_LONG: &str = "
-INSERT INTO outrigger_long_entry SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[])";
+ON CONFLICT (key) DO UPDATE SET value = excluded.value, revision = excluded.revision, expires_ms = excluded.expires_ms",
+    types: ENTRY_COLUMNS,
+};
+pub(crate) static PUT_LONG: TypedSql = TypedSql {
+    text: "
+INSERT INTO outrigger_long_entry SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bigint[])",
+    types: ENTRY_COLUMNS,
+};
 pub(crate) const DELETE: &str = "DELETE FROM outrigger_entry WHERE key = ANY($1)";
 pub(crate) const DELETE_LONG: &str = "DELETE FROM outrigger_long_entry WHERE key = ANY($1)";
 pub(crate) const INSERT_COMMIT_IDS: &str = "INSERT INTO outrigger_names VALUES ($1, $2, $3)";
 pub(crate) const PRUNE_COMMIT_IDS: &str = "DELETE FROM outrigger_names WHERE time_ms < $1";
 pub(crate) const READ_COMMIT_IDS: &str = "SELECT ids FROM outrigger_names ORDER BY revision";
+
+/// Like [`FIND`] without long keys. The subquery hides the number of keys from the planner.
+/// Otherwise it would plan each execution anew, since its generic plan assumes ten keys, and so seems to cost more than one for fewer.
+pub(crate) static FIND_INDEXED: TypedSql = TypedSql {
+    text: "
+SELECT key, value, revision, expires_ms FROM outrigger_entry WHERE key = ANY((SELECT $1)::bytea[])",
+    types: &[Type::BYTEA_ARRAY],
+};
+
+/// The statements of nearly every transaction. Scans and deletes are not among them, since their best plans depend on their parameters.
+/// The reads come first, so that they are prepared also while a lock keeps writes out.
+pub(crate) static FREQUENT: [&TypedSql; 4] = [&READ_REVISION, &FIND_INDEXED, &ADVANCE_HEAD, &PUT];
 
 /// The relation to read entries from: the entry table, or its union with the table of long keys.
 pub(crate) fn entries(has_long: bool) -> &'static str {
@@ -158,10 +194,9 @@ pub(crate) fn entries(has_long: bool) -> &'static str {
 }
 
 /// Finds the entries at the keys `$1`.
-pub(crate) fn find(has_long: bool) -> String {
-    let entries = entries(has_long);
-    format!("SELECT key, value, revision, expires_ms FROM {entries} WHERE key = ANY($1)")
-}
+pub(crate) const FIND: &str = "
+SELECT key, value, revision, expires_ms FROM outrigger_entry WHERE key = ANY($1)
+UNION ALL SELECT key, value, revision, expires_ms FROM outrigger_long_entry WHERE key = ANY($1)";
 
 /// A time in milliseconds, as stored in the tables.
 pub(crate) fn ms(time: Wall) -> i64 {

@@ -33,7 +33,7 @@ pub(super) struct Hosts {
     /// The one to try first. Where only the primary will do, it is the last one reached: a silent host would delay every
     /// connection.
     first: Arc<AtomicUsize>,
-    /// Whether a connection of the pool has gone through a [pooler](super::pooler).
+    /// Whether a connection of the pool has gone through a [pooler](outrigger_pooler).
     pub(super) has_pooler: Arc<AtomicBool>,
 }
 
@@ -141,7 +141,7 @@ impl Connect for InTurn {
         Box::pin(async move {
             let (client, task) =
                 hosts.connect(&**world, move |config| connector.connect(&config)).await?;
-            if !hosts.has_pooler.load(Relaxed) && !super::pooler::is_direct(&client).await? {
+            if !hosts.has_pooler.load(Relaxed) && !outrigger_pooler::is_direct(&client).await? {
                 hosts.has_pooler.store(true, Relaxed);
             }
             Ok((client, task))

@@ -5,7 +5,6 @@
 //! | `target.rs`, `connection_string.rs`, `hosts.rs`, `tls.rs` | the settings by which a component names its server |
 //! | `client.rs`, `lease.rs`, `connections.rs`, `statement.rs` | a pool of connections, and statements on them |
 //! | `cancel.rs`, `abandoned.rs` | the end of statements that time out or are abandoned |
-//! | `pooler.rs` | whether statements may have names |
 //! | `fault.rs` | error messages |
 //! | `state.rs`, `tables.rs` | state stores, in the tables that Dapr makes |
 //! | `state/indexes.rs`, `state/index_sql.rs` | their indexes |
@@ -30,7 +29,6 @@ mod hosts;
 mod lease;
 mod outbox;
 mod parameters;
-mod pooler;
 mod server;
 mod stalls;
 mod state;

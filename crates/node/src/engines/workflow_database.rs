@@ -123,7 +123,11 @@ impl Database for WorkflowDatabase {
             let connect = Arc::clone(&self.connect);
             let opening = Box::pin(Postgres::open_with_server_time(connect, &name, world));
             match within(self.world(), self.after(CLAIM_TIMEOUT), opening).await {
-                Ok(Ok(engine)) => Ok(opened(engine)),
+                Ok(Ok(engine)) => {
+                    // Such a store exists for its rate, and a step of a workflow can spare a few milliseconds.
+                    engine.pace_writes();
+                    Ok(opened(engine))
+                }
                 Ok(Err(error @ OpenError::InUse { .. })) => {
                     let noting = Box::pin(announce_standby(&self.connect, self.world()));
                     drop(within(self.world(), self.after(RESPONSE_TIMEOUT), noting).await);

@@ -1,8 +1,9 @@
-//! Tells a connection through a pooler from one to the server itself.
+//! Tells a connection to PostgreSQL through a pooler from one to the server itself.
 //!
 //! The driver names its prepared statements `s0`, `s1` and so on in every process. A pooler that gives each transaction another
 //! connection could therefore run one client's statement with the values of another. It shows itself at the login, where it has to make
 //! up a process id.
+#![forbid(unsafe_code)]
 
 use parking_lot::Mutex;
 use std::{
@@ -16,6 +17,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::{
     Client, Error, SimpleQueryMessage,
+    error::{DbError, Severity},
     tls::{ChannelBinding, TlsConnect, TlsStream},
 };
 
@@ -23,7 +25,10 @@ use tokio_postgres::{
 const ID_AND_KEY_BYTES: usize = 8;
 
 /// Whether the process that runs the statements of `client` is known to be the one that its login has named.
-pub(super) async fn is_direct(client: &Client) -> Result<bool, Error> {
+///
+/// # Errors
+/// If the connection fails.
+pub async fn is_direct(client: &Client) -> Result<bool, Error> {
     // The driver reveals the id only in a request to cancel, which is written to memory here.
     let recording = Recording::default();
     drop(client.cancel_token().cancel_query_raw(recording.clone(), Unencrypted).await);
@@ -35,9 +40,16 @@ pub(super) async fn is_direct(client: &Client) -> Result<bool, Error> {
         Ok(answers) => Ok(answers.iter().any(
             |answer| matches!(answer, SimpleQueryMessage::Row(row) if row.get(0) == Some(&named)),
         )),
-        Err(error) if error.as_db_error().is_some() => Ok(false),
+        // A refusal of this statement, after which the connection goes on.
+        Err(error) if error.as_db_error().is_some_and(|error| !ends_connection(error)) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+fn ends_connection(error: &DbError) -> bool {
+    // The text is in the server's language, but poolers send nothing else.
+    matches!(error.parsed_severity(), Some(Severity::Fatal | Severity::Panic))
+        || error.severity() == "FATAL"
 }
 
 /// Keeps what is written to it, and agrees to TLS.
