@@ -41,6 +41,8 @@ async fn values_are_stored_as_by_dapr() {
     // Values written by old releases, or set by hand.
     server.cli(&["SET", "app||plain", "text"]).unwrap();
     assert_eq!(existing(&store, "app||plain").await.unwrap().data, "text");
+    server.cli(&["EXPIRE", "app||plain", "60"]).unwrap();
+    assert!(existing(&store, "app||plain").await.unwrap().expires_at.is_some());
     set(&store, Set::new("app||plain", "hash")).await.unwrap();
     assert_eq!(existing(&store, "app||plain").await.unwrap().data, "hash");
 }

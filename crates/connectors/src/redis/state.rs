@@ -181,15 +181,19 @@ impl RedisState {
             Err(fault) if fault.code() == Some("WRONGTYPE") => return self.get_other(key).await,
             reply => reply?,
         };
-        Ok(data.zip(version).map(|(data, etag)| self.item(data.into(), etag, ttl)))
+        Ok(data.zip(version).and_then(|(data, etag)| self.item(data.into(), etag, ttl)))
     }
 
     /// Reads a key that is not a hash: a plain string, which has no etag, or a document of the JSON module.
     async fn get_other(&self, key: &str) -> Result<Option<Item>, RedisFault> {
-        let mut command = cmd("GET");
-        match self.client.read::<Option<Vec<u8>>>(command.arg(key)).await {
+        let mut reading = pipe();
+        reading.cmd("GET").arg(key).cmd("PTTL").arg(key);
+        match self.client.read_all::<(Option<Vec<u8>>, i64)>(&reading).await {
             Err(fault) if fault.code() == Some("WRONGTYPE") => {}
-            stored => return Ok(stored?.map(|data| self.item(data.into(), String::new(), -1))),
+            reply => {
+                let (stored, ttl) = reply?;
+                return Ok(stored.and_then(|data| self.item(data.into(), String::new(), ttl)));
+            }
         }
         #[derive(serde::Deserialize)]
         struct Document {
@@ -210,17 +214,14 @@ impl RedisState {
         };
 
         let document = stored.and_then(|text| serde_json::from_slice::<Document>(&text).ok());
-        Ok(document.map(|Document { data, version }| {
+        Ok(document.and_then(|Document { data, version }| {
             let etag = version.map(|version| version.to_string()).unwrap_or_default();
             self.item(Bytes::copy_from_slice(data.get().as_bytes()), etag, ttl)
         }))
     }
 
-    /// `ttl` is the reply of `PTTL`: milliseconds, negative for none.
-    fn item(&self, data: Bytes, etag: String, ttl: i64) -> Item {
-        let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
-        let expires_at: Option<Wall> = ttl.map(|ttl| self.world.wall().plus(ttl));
-        Item { data, content_type: None, etag, expires_at, stamp: HybridStamp::default() }
+    fn item(&self, data: Bytes, etag: String, ttl: i64) -> Option<Item> {
+        item_with_ttl(data, etag, ttl, self.world.wall())
     }
 
     /// Checks the request, and applies it before `due`.
@@ -462,7 +463,7 @@ impl Guarded for RedisState {
                     Ok(((data, version), ttl, etag)) => {
                         let item = data
                             .zip(version)
-                            .map(|(data, version)| self.item(data.into(), version, ttl));
+                            .and_then(|(data, version)| self.item(data.into(), version, ttl));
                         return Ok((vec![item], etag));
                     }
                     Err(fault) if fault.code() == Some("WRONGTYPE") => {}
@@ -562,6 +563,15 @@ fn script(changes: &[Change], guard: Guard<'_>) -> ScriptInvocation<'static> {
     run
 }
 
+/// `ttl` is the reply of `PTTL`, a command after the one that has read `data`. `None` if the key has expired between the two.
+fn item_with_ttl(data: Bytes, etag: String, ttl: i64, now: Wall) -> Option<Item> {
+    /// The reply for a key that does not exist. That for one without a TTL is -1.
+    const NO_KEY: i64 = -2;
+    let expires_at = u64::try_from(ttl).ok().map(|left| now.plus(Duration::from_millis(left)));
+    let item = Item { data, content_type: None, etag, expires_at, stamp: HybridStamp::default() };
+    (ttl != NO_KEY).then_some(item)
+}
+
 /// The TTL in milliseconds; 0 for none.
 fn milliseconds(ttl: Ttl) -> u64 {
     /// The longest TTL that Redis accepts without overflow, 285 million years.
@@ -582,4 +592,16 @@ pub(super) fn escape_glob(text: &str) -> String {
         pattern.push(letter);
     }
     pattern
+}
+
+#[cfg(test)]
+#[test]
+fn a_value_that_expires_during_its_read_does_not_look_permanent() {
+    let expiry = |ttl| {
+        item_with_ttl(Bytes::new(), String::new(), ttl, Wall(100)).map(|item| item.expires_at)
+    };
+    assert_eq!(
+        [5, 0, -1, -2].map(expiry),
+        [Some(Some(Wall(105))), Some(Some(Wall(100))), Some(None), None]
+    );
 }
