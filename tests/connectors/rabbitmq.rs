@@ -192,7 +192,12 @@ async fn an_event_outlives_the_delivery_limit_of_a_quorum_queue() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_outlasts_the_consumer_timeout_runs_once() -> Result<()> {
     set_policy("app-slow", &json!({"consumer-timeout": 1_000}))?;
-    let broker = broker(&[PERMANENT, ORDERED]);
+    // The handler ends while the news of the timeout is under way, so its acknowledgement is sent and ignored.
+    let target = format!("127.0.0.1:{}", server().port);
+    let port = outrigger_tests::proxy::start(&target, Duration::from_millis(100), Duration::ZERO)?;
+    let address = format!("amqp://127.0.0.1:{port}");
+    let entries = [("connectionString", &*address), ("consumerTimeout", "1s"), PERMANENT, ORDERED];
+    let broker = pubsub::open(KIND, &entries);
     let is_held = Arc::new(AtomicBool::new(true));
     let recorder = Recorder::holding(0, &is_held);
     let _handle = subscribe(&broker, options("slow", &[]), &recorder).await?;

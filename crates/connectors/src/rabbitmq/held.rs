@@ -83,6 +83,11 @@ impl Held {
         message.is_busy
     }
 
+    /// Whether a message has been here for `time`.
+    pub(super) fn has_older_than(&self, time: Duration, now: Mono) -> bool {
+        self.messages.values().any(|message| now.since(message.arrived_at) >= time)
+    }
+
     /// Removes the messages that have waited too long, and returns them in the order of their arrival.
     pub(super) fn take_stale(&mut self, now: Mono) -> Vec<Receipt> {
         let Some(max) = self.wait_max else { return Vec::new() };

@@ -210,6 +210,12 @@ impl Intake {
         Ok(queue.consumer_count() == 0 && queue.message_count() > 0)
     }
 
+    /// Waits until the server has read what was sent on the channel. Acknowledgements have no response, so this repeats a setting.
+    pub(super) async fn flush(&self) -> Result<(), Fault> {
+        let request = self.channel.basic_qos(self.terms.prefetch, BasicQosOptions::default());
+        self.server().request(request).await
+    }
+
     /// Returns all unacknowledged messages to the queue.
     pub(super) async fn close(&self) {
         let closing = self.channel.close(REPLY_SUCCESS, ShortString::default());

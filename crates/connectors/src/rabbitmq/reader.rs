@@ -10,11 +10,16 @@ use super::{
 };
 use crate::sharing::Membership;
 use futures_util::{TryFutureExt, future::try_join_all};
-use lapin::options::{BasicAckOptions, BasicQosOptions, BasicRejectOptions};
+use lapin::options::{BasicAckOptions, BasicRejectOptions};
 use outrigger_events::{ConnectorError, Reader, Receipt, Received, dead_letter::Cause};
 use outrigger_kernel::{BoxFuture, Deadline, within};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
+
+/// Half of the shortest `consumer_timeout` that the server supports. The component need not know the real one.
+const NEAR_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long [`QueueReader::confirm_answers`] waits.
+const CONFIRM_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct QueueReader {
     intake: Arc<Intake>,
@@ -61,11 +66,13 @@ impl QueueReader {
     pub(super) async fn answer_all(&self, receipts: Vec<Receipt>) -> Result<(), Fault> {
         let mut answers = Vec::new();
         let mut rejects = false;
+        let mut acknowledges = false;
         for receipt in &receipts {
             // A second answer to a message that has gone back would end the channel.
             if let Some(message) = self.intake.held().messages.get_mut(receipt) {
                 message.is_busy = true;
                 rejects |= message.is_rejected;
+                acknowledges |= !message.is_rejected;
                 answers.push(self.answer(receipt.number, message.is_rejected));
             }
         }
@@ -75,9 +82,28 @@ impl QueueReader {
             Box::pin(letters.restore(self.intake.server())).await?;
         }
         try_join_all(answers).await?;
+        // A message that is requeued comes back in any case, and must not find its id still held.
+        if acknowledges || (rejects && !self.intake.terms.requeues) {
+            self.confirm_answers().await?;
+        }
         // Not earlier: until this returns, the delivery path takes a message with one of these ids for a redelivery.
         receipts.into_iter().for_each(|receipt| self.intake.held().remove(receipt));
         Ok(())
+    }
+
+    /// Fails if the server has ignored the last answers, as it does once a `consumer_timeout` has begun to close the channel.
+    /// The caller then recognises the messages when they come again. It takes a round trip, so only if a timeout may be near.
+    async fn confirm_answers(&self) -> Result<(), Fault> {
+        let world = self.intake.world();
+        let age = NEAR_TIMEOUT.min(self.intake.server().consumer_timeout / 2);
+        if !self.intake.held().has_older_than(age, world.mono()) {
+            return Ok(());
+        }
+        match within(world, Deadline::after(world, CONFIRM_WAIT), self.intake.flush()).await {
+            Ok(flushed) => flushed,
+            // A slow server is no reason to end the reader, with which a temporary queue would be deleted.
+            Err(_) => Ok(()),
+        }
     }
 
     async fn answer(&self, tag: u64, is_rejected: bool) -> lapin::Result<()> {
@@ -145,9 +171,7 @@ impl Reader for QueueReader {
         // Either response shows that the server has read the acknowledgements before.
         Box::pin(async move {
             if self.intake.terms.is_auto_deleted {
-                let prefetch = self.intake.terms.prefetch;
-                let request = self.intake.channel.basic_qos(prefetch, BasicQosOptions::default());
-                drop(self.intake.server().request(request).await);
+                drop(self.intake.flush().await);
             } else {
                 self.intake.close().await;
             }
