@@ -166,7 +166,7 @@ impl Committer {
                 && self.shared.paces_writes.load(Ordering::Relaxed)
                 && let Some(pause) = pacing.pause_after(took, writers)
             {
-                // A read or the shutdown waits for any other request.
+                // Other requests end the pause, since a read or the shutdown is waiting for them.
                 let is_commit = |request: &Request| matches!(request, Request::Commit(..));
                 let world = &*self.shared.world;
                 pause

@@ -92,8 +92,7 @@ pub async fn import(
     // Checked before locking too: the lock would stall a runtime that uses the database. A runtime that starts
     // meanwhile waits for the lock.
     check_free(&client).await?;
-    client.batch_execute("BEGIN").await?;
-    client.batch_execute(schema::WAIT_FOR_DISK).await?;
+    client.batch_execute(schema::BEGIN_DURABLE).await?;
     client.batch_execute("LOCK TABLE outrigger_head").await?;
     check_free(&client).await?;
 

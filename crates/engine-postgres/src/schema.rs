@@ -133,20 +133,28 @@ WHERE holder = $1 AND until_ms < (extract(epoch FROM clock_timestamp()) * 1000):
 
 pub(crate) const IMPORTED: &str = "UPDATE outrigger_head SET holder = '', epoch = epoch + 1, revision = greatest(revision, $1), time_ms = greatest(time_ms, $2)";
 
-/// Makes the commit of this transaction wait for the disk, also where the server, the database or the role is tuned not to wait.
-pub(crate) const WAIT_FOR_DISK: &str = "
-SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'";
+/// A subquery that makes the commit of its transaction wait for the disk, also where the server, the database or the role is tuned not to wait.
+macro_rules! wait_for_disk {
+    () => {
+        "(SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off')"
+    };
+}
+
+/// Begins a transaction whose commit waits for the disk.
+pub(crate) const BEGIN_DURABLE: &str = concat!("BEGIN; SELECT ", wait_for_disk!());
 
 /// Advances the head and renews the claim. Divides by zero, which aborts the transaction, if the holder was replaced or
-/// the database is at another revision. It includes [`WAIT_FOR_DISK`].
+/// the database is at another revision. The commit will wait for the disk.
 pub(crate) static ADVANCE_HEAD: TypedSql = TypedSql {
-    text: "
+    text: concat!(
+        "
 WITH held AS (UPDATE outrigger_head SET revision = $1, time_ms = $2,
   until_ms = (extract(epoch FROM clock_timestamp()) * 1000)::bigint + 5000
   WHERE epoch = $3 AND revision = $4 RETURNING 1)
-SELECT 1 / count(*),
-  (SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off')
-FROM held",
+SELECT 1 / count(*), ",
+        wait_for_disk!(),
+        " FROM held"
+    ),
     types: &[Type::INT8, Type::INT8, Type::INT8, Type::INT8],
 };
 
