@@ -74,23 +74,47 @@ impl fmt::Display for TraceContext {
     }
 }
 
+/// The value of each byte as a digit, or [`NO_DIGIT`].
+const VALUES: [u8; 256] = {
+    let mut values = [NO_DIGIT; 256];
+    let mut value = 0;
+    while value < DIGITS.len() {
+        values[DIGITS[value] as usize] = value as u8;
+        value += 1;
+    }
+    values
+};
+/// It has bits that no digit has.
+const NO_DIGIT: u8 = 0xff;
+
+/// The two digits of each byte.
+const PAIRS: [[u8; 2]; 256] = {
+    let mut pairs = [[0; 2]; 256];
+    let mut byte = 0;
+    while byte < pairs.len() {
+        pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 0xf]];
+        byte += 1;
+    }
+    pairs
+};
+
 /// Fills `digits` with two hexadecimal digits for each of `bytes`.
 fn write_hex(digits: &mut [u8], bytes: &[u8]) {
     for (pair, byte) in digits.as_chunks_mut().0.iter_mut().zip(bytes) {
-        *pair = [byte >> 4, byte & 0xf].map(|value| DIGITS[usize::from(value)]);
+        *pair = PAIRS[usize::from(*byte)];
     }
 }
 
 /// The number that at most 16 lower-case hexadecimal digits spell.
 fn lower_hex(digits: &[u8]) -> Option<u64> {
-    digits.iter().try_fold(0, |number, digit| {
-        let value = match digit {
-            b'0'..=b'9' => digit - b'0',
-            b'a'..=b'f' => digit - b'a' + 10,
-            _ => return None,
-        };
-        Some(number << 4 | u64::from(value))
-    })
+    let mut number = 0;
+    let mut all_bits = 0;
+    for digit in digits {
+        let value = VALUES[usize::from(*digit)];
+        number = number << 4 | u64::from(value);
+        all_bits |= value;
+    }
+    (all_bits != NO_DIGIT).then_some(number)
 }
 
 #[cfg(test)]

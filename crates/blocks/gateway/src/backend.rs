@@ -218,13 +218,11 @@ impl Forward<'_> {
         &'a self,
         call: OutsideCall<'a>,
     ) -> impl Future<Output = Result<Reply, Refusal>> + use<'a> {
-        let host = self.host;
-        let trace = self.trace;
+        // Before the block, whose future would otherwise keep room for the call.
+        let sending = (!is_of_runtime(call.path)).then(|| call.send(self.host, self.trace));
         async move {
-            if is_of_runtime(call.path) {
-                return Err(Refusal::no_route());
-            }
-            let reply = call.send(host, trace).await.map_err(|error| Refusal::of_call(&error))?;
+            let sending = sending.ok_or_else(Refusal::no_route)?;
+            let reply = sending.await.map_err(|error| Refusal::of_call(&error))?;
             if reply.status() == StatusCode::NOT_FOUND
                 && reply.headers().contains_key(marks::CALLBACK)
             {

@@ -83,6 +83,13 @@ impl<'a> Exchange<'a> {
     /// The first placeholder, and the key after it: the rest of the raw path, without a trailing slash.
     pub fn name_and_key(&self) -> Result<[Cow<'a, str>; 2], Fault> {
         let [name, cleaned]: [&str; 2] = self.matched.values();
+        // The key is the route's last placeholder. If it ends where the raw path does, cleaning has changed nothing.
+        let is_raw =
+            cleaned.as_bytes().as_ptr_range().end == self.path.as_bytes().as_ptr_range().end;
+        if is_raw {
+            return Ok([decode(name)?, decode(cleaned)?]);
+        }
+
         let after_api = split_segment(self.path.trim_start_matches('/'))
             .and_then(|(_version, rest)| split_segment(rest));
         let key = match after_api.and_then(|(_api, rest)| split_segment(rest)) {

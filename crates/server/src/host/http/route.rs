@@ -9,7 +9,7 @@ use outrigger_calls::Body;
 use outrigger_kernel::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 /// Answers a request.
 pub type Handler = for<'a> fn(&'a Exchange<'a>, Body) -> BoxFuture<'a, Result<Reply, Fault>>;
@@ -121,12 +121,19 @@ pub(crate) fn short_version(version: &str) -> &'static str {
 /// The most placeholders in the path of a route.
 pub(crate) const PLACEHOLDERS_MAX: usize = 5;
 
-/// The routes of all blocks as they are searched: by the first segment of their paths, once for each version.
-pub struct Table(HashMap<&'static str, Vec<Row>, RandomState>);
+/// The routes of all blocks as they are searched, once for each version.
+pub struct Table {
+    /// Sorted by the first segment of their paths.
+    rows: Vec<Row>,
+    /// The places of the rows whose paths begin with a version and a segment, such as `v1.0/state`.
+    by_start: HashMap<String, Vec<usize>, RandomState>,
+}
 
 struct Row {
     route: &'static Route,
     version: &'static str,
+    /// See [`Matched::version`].
+    short_version: &'static str,
     api: &'static str,
     template: String,
     /// The segments of the route's path after the first, parsed once.
@@ -142,7 +149,14 @@ impl Row {
             rest.matches('{').count() <= PLACEHOLDERS_MAX,
             "{template} has too many placeholders"
         );
-        Self { route, version, api: route.api.unwrap_or(name), template, segments: segments(rest) }
+        Self {
+            route,
+            version,
+            short_version: short_version(version),
+            api: route.api.unwrap_or(name),
+            template,
+            segments: segments(rest),
+        }
     }
 }
 
@@ -217,33 +231,38 @@ impl<'a> Matched<'a> {
 
 impl Table {
     pub(crate) fn new(routes: impl Iterator<Item = &'static Route>) -> Self {
-        let mut rows: HashMap<_, Vec<Row>, _> = HashMap::default();
-        for route in routes {
-            let versions = route.versions.iter().map(|version| Row::new(route, version));
-            rows.entry(cut(route.path).0).or_default().extend(versions);
+        let rows_of = |route: &'static Route| {
+            route.versions.iter().map(move |version| Row::new(route, version))
+        };
+        let mut rows = Vec::from_iter(routes.flat_map(rows_of));
+        rows.sort_by_key(|row| cut(row.route.path).0);
+
+        let mut by_start: HashMap<_, Vec<usize>, _> = HashMap::default();
+        for (place, row) in rows.iter().enumerate() {
+            let start = format!("{}/{}", row.version, cut(row.route.path).0);
+            by_start.entry(start).or_default().push(place);
         }
-        Self(rows)
+        Self { rows, by_start }
     }
 
     /// Every route, once for each of its versions, with that version and the name of its API.
     pub fn all(&self) -> impl Iterator<Item = (&'static Route, &'static str, &'static str)> {
-        let sorted: BTreeMap<_, _> = self.0.iter().collect();
-        sorted.into_values().flatten().map(|row| (row.route, row.version, row.api))
+        self.rows.iter().map(|row| (row.route, row.version, row.api))
     }
 
     /// The route of a cleaned path.
     pub fn find<'a>(&'static self, method: &Method, path: &'a str) -> Option<Matched<'a>> {
-        let (version, rest) = split_segment(path.strip_prefix('/')?)?;
+        let path = path.strip_prefix('/')?;
+        let (version, rest) = split_segment(path)?;
         let (name, rest) = cut(rest);
-        self.0.get(name)?.iter().find_map(|row| {
-            let Row { route, api, template, .. } = row;
-            let is_served = route.methods.is_empty() || route.methods.contains(method);
-            if !is_served || row.version != version {
+        let start = &path[..version.len() + "/".len() + name.len()];
+        self.by_start.get(start)?.iter().find_map(|place| {
+            let Row { route, api, template, short_version, segments, .. } = &self.rows[*place];
+            if !route.methods.is_empty() && !route.methods.contains(method) {
                 return None;
             }
-            let values = placeholders(&row.segments, rest)?;
-            let version = short_version(version);
-            Some(Matched { route, api, template, version, values })
+            let values = placeholders(segments, rest)?;
+            Some(Matched { route, api, template, version: short_version, values })
         })
     }
 }

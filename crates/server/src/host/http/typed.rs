@@ -7,6 +7,7 @@ pub use super::call::Operation;
 use super::{Exchange, answer::Answer, json::parse, query::Parameters, route::PLACEHOLDERS_MAX};
 use crate::{errors::Fault, reply::Reply, request::decode};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use outrigger_calls::Body;
 use outrigger_kernel::BoxFuture;
 use serde::Deserialize;
@@ -87,9 +88,9 @@ where
     O: Operation,
     F: Future<Output = Result<O::Answer, Fault>> + Send + 'a,
 {
-    Box::pin(
-        async move { handler(x, Request { x, body, operation: PhantomData }).await?.into_reply() },
-    )
+    // An `async` block would copy the handler's large future once more.
+    let answering = handler(x, Request { x, body, operation: PhantomData });
+    Box::pin(answering.map(|answer| answer?.into_reply()))
 }
 
 /// The number of placeholders in a path. For [`routes!`](crate::routes).

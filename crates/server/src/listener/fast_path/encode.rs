@@ -72,7 +72,7 @@ pub(super) struct Announced {
     pub(super) is_last: bool,
 }
 
-/// The value of the header `Date`, which is formatted once a second.
+/// The line with the header `Date`, which is formatted once a second.
 #[derive(Default)]
 pub(super) struct Date {
     text: String,
@@ -85,7 +85,8 @@ impl Date {
         if self.valid_until.is_none_or(|until| until <= now) {
             let millis = world.wall().0;
             let rest_of_second = MILLIS_PER_SECOND - millis % MILLIS_PER_SECOND;
-            self.text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(millis));
+            let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(millis));
+            self.text = format!("date: {date}\r\n");
             self.valid_until = Some(now.plus(Duration::from_millis(rest_of_second)));
         }
         &self.text
@@ -126,13 +127,21 @@ pub(super) fn head(
 
     let framing = framing_field(output, head, body)?;
     if !has_date {
-        output.field(b"date", date.now(world).as_bytes());
+        output.text(date.now(world).as_bytes());
     }
     output.text(LINE_END);
     Ok(Announced { framing, is_last: must_close || says_close })
 }
 
 fn status_line(output: &mut WriteQueue, head: &Parts) {
+    if head.extensions.is_empty() {
+        match head.status {
+            StatusCode::OK => return output.text(b"HTTP/1.1 200 OK\r\n"),
+            StatusCode::NO_CONTENT => return output.text(b"HTTP/1.1 204 No Content\r\n"),
+            _ => {}
+        }
+    }
+
     let canonical = head.status.canonical_reason().unwrap_or_default().as_bytes();
     output.text(b"HTTP/1.1 ");
     output.text(head.status.as_str().as_bytes());
