@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 /// Half of the shortest `consumer_timeout` that the server supports. The component need not know the real one.
 const NEAR_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long [`QueueReader::confirm_answers`] waits.
+/// How long [`QueueReader::confirm_answers`] waits for a temporary queue.
 const CONFIRM_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct QueueReader {
@@ -99,11 +99,12 @@ impl QueueReader {
         if !self.intake.held().has_older_than(age, world.mono()) {
             return Ok(());
         }
-        match within(world, Deadline::after(world, CONFIRM_WAIT), self.intake.flush()).await {
-            Ok(flushed) => flushed,
-            // A slow server is no reason to end the reader, with which a temporary queue would be deleted.
-            Err(_) => Ok(()),
+        let flushing = self.intake.flush();
+        if !self.intake.terms.is_auto_deleted {
+            return flushing.await;
         }
+        // A slow server is no reason to end the reader, with which a temporary queue would be deleted.
+        within(world, Deadline::after(world, CONFIRM_WAIT), flushing).await.unwrap_or(Ok(()))
     }
 
     async fn answer(&self, tag: u64, is_rejected: bool) -> lapin::Result<()> {
