@@ -191,6 +191,24 @@ async fn messages_that_are_given_back_go_to_another_member_at_once() {
     assert_eq!(staying.next(10).await.unwrap().len(), 1);
 }
 
+/// A deleted consumer answers as one does during an election: with 503.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledgement_that_no_leader_takes_is_a_failure() {
+    let server = configured("jetstream {}");
+    server.make_stream("leaderless").unwrap();
+    let broker = connector(&server.address());
+    let reader = broker.read("leaderless.a", "g", "one").await.unwrap();
+    broker.publish("leaderless.a", vec![NewMessage::default()], due()).await.unwrap();
+    let receipt = reader.next(1).await.unwrap()[0].receipt;
+
+    let names = server.ask("CONSUMER.NAMES.leaderless", "").unwrap();
+    let name = names["consumers"][0].as_str().unwrap();
+    server.ask(&format!("CONSUMER.DELETE.leaderless.{name}"), "").unwrap();
+    reader.keep(vec![receipt]).await.unwrap();
+    let error = reader.settle(vec![receipt]).await.unwrap_err().to_string();
+    assert!(error.contains("no responders"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_that_arrive_between_two_reads_are_kept_too() {
     let server = configured("jetstream {}");

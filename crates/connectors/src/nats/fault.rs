@@ -27,6 +27,8 @@ pub(super) enum NatsError {
     Unsuitable { consumer: ConsumerName, mismatch: Mismatch },
     #[error("it is a push consumer, which Dapr may share")]
     PushConsumer,
+    #[error("a message has no reply subject, so it is not from a JetStream consumer")]
+    NoReplySubject,
     #[error("the reader has left")]
     Left,
     #[error("the connection was lost")]

@@ -1,5 +1,6 @@
 //! NATS with JetStream.
 
+mod acker;
 mod attempts;
 mod consumer;
 mod fault;

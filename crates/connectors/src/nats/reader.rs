@@ -1,6 +1,7 @@
 //! A member of a group: reads from a JetStream consumer and acknowledges messages.
 
 use super::{
+    acker::Acker,
     attempts::{attempts_max, deliveries_max},
     consumer::KnownConsumer,
     fault::NatsError,
@@ -278,7 +279,9 @@ impl JetStreamReader {
         let redelivery = self.terms.redelivery(info.delivered);
         let group = u64::try_from(published).unwrap_or_default();
         let receipt = Receipt { group, number: info.stream_sequence };
-        let (message, acker) = message.split();
+        let jetstream::Message { mut message, context } = message;
+        let subject = message.reply.take().ok_or(NatsError::NoReplySubject)?;
+        let acker = Acker::new(context.client(), subject);
         let is_last = redelivery.as_ref().is_some_and(|redelivery| redelivery.is_last);
         self.unsettled.add(receipt, acker, is_last, self.server.world.mono());
 
@@ -361,8 +364,8 @@ impl JetStreamReader {
         for chunk in receipts.chunks(BATCH_MAX) {
             let handles = self.unsettled.ackers(chunk, self.server.world.mono());
             let acks = handles.iter().map(|(acker, read_at)| async move {
-                let ack = acker.double_ack_with(kind);
                 let world = &*self.server.world;
+                let ack = acker.send(kind, world);
                 if *read_at >= self.opened_at {
                     return ack.await;
                 }
@@ -371,7 +374,7 @@ impl JetStreamReader {
                 Ok(())
             });
             for ack in self.permitted(join_all(acks)).await? {
-                ack.map_err(|error| NatsError::client(&*error))?;
+                ack?;
             }
 
             if !matches!(kind, AckKind::Progress) {

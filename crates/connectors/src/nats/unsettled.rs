@@ -2,7 +2,7 @@
 //!
 //! The server takes an acknowledgement whichever connection or leader has delivered its message. So these outlast a reader.
 
-use async_nats::jetstream::message::Acker;
+use super::acker::Acker;
 use outrigger_events::Receipt;
 use outrigger_kernel::Mono;
 use parking_lot::{Mutex, MutexGuard};
