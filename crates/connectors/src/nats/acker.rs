@@ -1,13 +1,13 @@
 //! [`Acker`]: acknowledges one delivery, and waits for the server's confirmation.
 //!
-//! The client library's own takes any response for a confirmation, also the 503 of a consumer that has no leader.
+//! The `Acker` of the client library takes any response for a confirmation, also the 503 of a consumer that has no leader.
 
 use super::{fault::NatsError, server::REQUEST_TIMEOUT};
 use async_nats::{Client, Request, RequestErrorKind, Subject, jetstream::AckKind};
 use outrigger_kernel::{Deadline, World};
 use std::time::Duration;
 
-/// The pause before an acknowledgement is repeated that has found no leader.
+/// The pause between attempts while the consumer has no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Acker {
