@@ -48,7 +48,7 @@ impl Language {
                  --max-warnings 0 tests/apps/javascript/workflow_deploy.js tests/apps/javascript/workflow_repair.js benches/functions/steps.mjs"
             }
             Self::Go => {
-                "test -z \"$(gofmt -d . | tee /dev/stderr)\" && go vet ./... && go build -o bin/ ./scenario_app"
+                "test -z \"$(gofmt -d . | tee -a /dev/stderr)\" && go vet ./... && go build -o bin/ ./scenario_app"
             }
         }
     }
