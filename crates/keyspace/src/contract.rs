@@ -7,6 +7,7 @@ use crate::{
     sequencer::Plan,
 };
 use bytes::Bytes;
+use futures_util::FutureExt;
 use outrigger_kernel::{BoxFuture, Wall};
 use std::{
     fmt,
@@ -111,6 +112,11 @@ pub trait WatchSource: Send + Sync {
     /// Resolves with the latest revision that touched the range once that is greater than `seen`; never, if nothing
     /// will change any more. Must be cancel-safe: no change may be missed if the future is dropped and requested again.
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64>;
+
+    /// What [`WatchSource::newer_than`] would resolve with at once, if anything.
+    fn already_newer_than(&mut self, seen: u64) -> Option<u64> {
+        self.newer_than(seen).now_or_never()
+    }
 }
 
 impl Watch {
@@ -126,6 +132,11 @@ impl Watch {
         let revision = self.source.newer_than(self.seen).await;
         self.seen = revision;
         revision
+    }
+
+    /// Whether [`Watch::changed`] would return at once. A change is reported only once, by either method.
+    pub fn has_changed(&mut self) -> bool {
+        self.source.already_newer_than(self.seen).map(|revision| self.seen = revision).is_some()
     }
 
     /// Waits until any of `watches` reports a change. Cancel-safe.

@@ -103,6 +103,10 @@ impl WatchSource for Source {
     fn newer_than(&mut self, seen: u64) -> BoxFuture<'_, u64> {
         Box::pin(std::future::poll_fn(move |context| self.slot.poll_newer_than(seen, context)))
     }
+
+    fn already_newer_than(&mut self, seen: u64) -> Option<u64> {
+        Some(self.slot.latest()).filter(|latest| *latest > seen)
+    }
 }
 
 impl Drop for Source {

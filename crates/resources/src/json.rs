@@ -3,6 +3,8 @@
 //! [`serde_json::Value`] rounds what does not fit 64 bits. A value that is only passed on needs no tree at all, and stays
 //! a [`RawValue`].
 
+pub mod scan;
+
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 use serde_json::{Value, value::RawValue};

@@ -19,7 +19,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use new::{Data, NewEnvelope, Text};
 use outrigger_kernel::Wall;
-use outrigger_resources::json::without_bom;
+use outrigger_resources::json::{
+    scan::{end_of_plain_string, end_of_value, only_value},
+    without_bom,
+};
 use outrigger_resources::spellings;
 use outrigger_server::names::JSON;
 use serde::{
@@ -28,7 +31,7 @@ use serde::{
 };
 use serde_json::value::{RawValue, to_raw_value};
 use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Range};
-use text::{end_of_plain_string, end_of_value, write_string, write_time};
+use text::{write_string, write_time};
 
 /// The content type of an envelope.
 pub const CONTENT_TYPE: &str = "application/cloudevents+json";
@@ -336,7 +339,7 @@ impl Envelope {
     /// When it is not a JSON object.
     pub fn parse(json: &[u8]) -> Result<Self, EnvelopeError> {
         // Checked once here, and not again for each member.
-        let json = str::from_utf8(without_bom(json))
+        let json = simdutf8::compat::from_utf8(without_bom(json))
             .map_err(|error| EnvelopeError::NotAnObject(error.to_string()))?;
         match Self::parse_compact(json) {
             Some(envelope) => Ok(envelope),
@@ -655,7 +658,11 @@ impl<'de> Visitor<'de> for &mut Envelope {
 /// `data` as it is embedded in this form.
 fn embedded(form: Form, data: &[u8]) -> Result<Data<'_>, EnvelopeError> {
     if form == Form::Json && !data.is_empty() {
-        let json = serde_json::from_slice(without_bom(data));
+        let data = without_bom(data);
+        let json = match only_value(data) {
+            Some(json) => Ok(json),
+            None => serde_json::from_slice(data).map(RawValue::get),
+        };
         return json.map(Data::Json).map_err(|error| EnvelopeError::NotJson(error.to_string()));
     }
     Ok(match (form, str::from_utf8(data)) {

@@ -10,7 +10,6 @@ use crate::{
     tables::{LEVELS, VERSIONS},
 };
 use foldhash::fast::RandomState;
-use futures_util::FutureExt;
 use outrigger_kernel::BoxFuture;
 use outrigger_keyspace::{KeyRange, StoreFault, Watch};
 use outrigger_server::Host;
@@ -192,7 +191,7 @@ impl Subjects {
     /// The cached subject of `topic`, or else the generation of the cache.
     fn cached(&self, topic: &str) -> Result<Option<Arc<Subject>>, u64> {
         let mut cache = self.cache();
-        if cache.changes.changed().now_or_never().is_some() || cache.subjects.len() >= CACHED_MAX {
+        if cache.changes.has_changed() || cache.subjects.len() >= CACHED_MAX {
             cache.subjects.clear();
             cache.generation += 1;
         }

@@ -22,10 +22,14 @@ impl Slot {
         }
     }
 
+    pub(super) fn latest(&self) -> u64 {
+        self.latest.load(Ordering::SeqCst)
+    }
+
     pub(super) fn poll_newer_than(&self, seen: u64, context: &Context<'_>) -> Poll<u64> {
         // Register the waker before the load, so that any later change wakes the reader.
         self.waiting.register(context.waker());
-        match self.latest.load(Ordering::SeqCst) {
+        match self.latest() {
             latest if latest > seen => {
                 // No reader waits any more, so the next change need not wake.
                 drop(self.waiting.take());

@@ -185,3 +185,18 @@ fn a_reader_that_never_reads_costs_nothing() {
         assert_eq!(watch.changed().now_or_never(), None);
     }
 }
+
+#[test]
+fn a_change_is_reported_once_whether_it_is_awaited_or_asked_for() {
+    let registry = Registry::default();
+    let mut watch = registry.watch(KeyRange::prefix("ab"));
+    assert!(!watch.has_changed());
+
+    registry.notify([(1, &key(b"abc"))], []);
+    assert!(watch.has_changed());
+    assert_eq!(watch.changed().now_or_never(), None);
+
+    registry.notify([(2, &key(b"abc"))], []);
+    assert_eq!(watch.changed().now_or_never(), Some(2));
+    assert!(!watch.has_changed());
+}

@@ -1,9 +1,10 @@
 //! The envelope of a bulk delivery: several events in one request to the app.
 
-use super::{CONTENT_TYPE, Data, is_content_type, json_of};
+use super::{CONTENT_TYPE, is_content_type, json_of};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use serde::Serialize;
+use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// One event of a bulk delivery.
@@ -21,6 +22,13 @@ pub struct BulkEntry {
 
 impl Serialize for BulkEntry {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        #[serde(untagged)]
+        enum Data<'a> {
+            Json(&'a RawValue),
+            Base64(String),
+        }
+
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Entry<'a> {

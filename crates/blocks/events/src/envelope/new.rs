@@ -3,8 +3,6 @@
 use super::text::{write_plain_string, write_string, write_time};
 use bytes::Bytes;
 use outrigger_kernel::Wall;
-use serde::Serialize;
-use serde_json::value::RawValue;
 
 /// The usual attributes fit into this.
 const ATTRIBUTES_BYTES: usize = 512;
@@ -42,10 +40,8 @@ pub(super) struct NewEnvelope<'a> {
 }
 
 /// JSON as its publisher wrote it, or a string.
-#[derive(Serialize)]
-#[serde(untagged)]
 pub(super) enum Data<'a> {
-    Json(&'a RawValue),
+    Json(&'a str),
     Text(&'a str),
     Base64(String),
 }
@@ -54,8 +50,7 @@ impl NewEnvelope<'_> {
     /// The envelope around `data`.
     pub(super) fn around(&self, data: &Data<'_>) -> Bytes {
         let content = match data {
-            Data::Json(json) => json.get(),
-            Data::Text(text) => text,
+            Data::Json(text) | Data::Text(text) => *text,
             Data::Base64(encoded) => encoded,
         };
         let mut out = Vec::with_capacity(ATTRIBUTES_BYTES + content.len());
@@ -92,8 +87,8 @@ impl NewEnvelope<'_> {
     }
 }
 
-/// Writes a member, if it has a value. `lead` is the JSON up to that.
-#[inline]
+/// Writes a member, if it has a value. `lead` is the JSON up to that, and is copied without a call once this is inlined.
+#[inline(always)]
 fn put(lead: &str, text: Option<Text<'_>>, out: &mut Vec<u8>) {
     let Some(text) = text else { return };
     out.extend_from_slice(lead.as_bytes());
@@ -103,7 +98,7 @@ fn put(lead: &str, text: Option<Text<'_>>, out: &mut Vec<u8>) {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn put_text(lead: &str, text: Option<&str>, out: &mut Vec<u8>) {
     put(lead, text.map(Text::Any), out);
 }

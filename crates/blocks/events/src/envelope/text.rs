@@ -1,47 +1,8 @@
-//! Reads and writes the pieces of an envelope's JSON. Nearly all of them are strings without escapes, which only have to be found or
-//! copied. Everything else is left to `serde_json`.
+//! Writes the pieces of an envelope's JSON. Nearly all of them are strings without escapes, which only have to be copied. Everything else
+//! is left to `serde_json`.
 
 use outrigger_kernel::Wall;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
-/// A word whose bytes are all 1.
-const ONES: u64 = u64::MAX / 0xff;
-
-/// How many bytes at the start of `text` stand for themselves in a JSON string.
-#[inline]
-fn plain_length(text: &[u8]) -> usize {
-    let mut rest = text;
-    // Eight bytes at a time. A subtraction sets the top bit of the first byte that is too small for it, and of none before that.
-    while let Some((word, later)) = rest.split_first_chunk() {
-        let word = u64::from_le_bytes(*word);
-        let controls = word.wrapping_sub(ONES * u64::from(b' '));
-        let quotes = (word ^ (ONES * u64::from(b'"'))).wrapping_sub(ONES);
-        let backslashes = (word ^ (ONES * u64::from(b'\\'))).wrapping_sub(ONES);
-        let special = (controls | quotes | backslashes) & !word & (ONES << 7);
-        if special != 0 {
-            return text.len() - rest.len() + special.trailing_zeros() as usize / 8;
-        }
-        rest = later;
-    }
-    let is_special = |byte: &u8| matches!(byte, ..b' ' | b'"' | b'\\');
-    text.len() - rest.len() + rest.iter().position(is_special).unwrap_or(rest.len())
-}
-
-/// Where the string without escapes ends that begins at `start`, if one does.
-#[inline]
-pub(super) fn end_of_plain_string(json: &[u8], start: usize) -> Option<usize> {
-    let content = json.get(start..)?.strip_prefix(b"\"")?;
-    let length = plain_length(content);
-    (content.get(length) == Some(&b'"')).then_some(start + length + 2)
-}
-
-/// Where the valid value ends that begins exactly at `start`, if one does.
-pub(super) fn end_of_value(json: &str, start: usize) -> Option<usize> {
-    let rest = json.get(start..)?;
-    let value = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(rest)).ok()?.get();
-    (value.as_ptr() == rest.as_ptr()).then_some(start + value.len())
-}
+use outrigger_resources::json::scan::plain_length;
 
 /// Writes `text` as a JSON string.
 pub(super) fn write_string(text: &str, out: &mut Vec<u8>) {

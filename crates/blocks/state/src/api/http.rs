@@ -9,6 +9,7 @@ use super::{
         self, DELETE, JoinedCondition, SAVE, StateStore, WriteOptions, check_consistency, find,
     },
     outbox::{Joined, Transaction},
+    plain_item::PlainItem,
     search::{STEP_MAX, Search},
 };
 use crate::{Change, Concurrency, codes};
@@ -28,6 +29,9 @@ use outrigger_server::{
     trace::Trace,
 };
 use std::{collections::BTreeMap, sync::Arc};
+
+/// The value of an item that has none.
+const NULL: Bytes = Bytes::from_static(b"null");
 
 routes! {
     /// Returns the value of a key, or 204 if it has none. The response has the headers `ETag` and `outrigger-revision`,
@@ -138,8 +142,16 @@ async fn save(
 ) -> Result<AtRevision<Empty>, Fault> {
     let mut store = find(x.host, x.trace, &request.path()?[0])?;
     store.join_session(&x.parts.headers);
-    let items = request.json_with(parse_list).await?;
-    let changes = changes(&store, items, x.content(), &x.metadata())?;
+    let body = request.bytes().await?;
+    let changes = if x.raw_query().is_empty()
+        && let Some(PlainItem { key, value, etag }) = PlainItem::only_in(body)
+    {
+        let options = WriteOptions { etag: etag.map(str::to_owned), ..WriteOptions::default() };
+        let value = body.slice_ref(value.as_bytes());
+        vec![set_json(&store, key, value, options)?]
+    } else {
+        changes(&store, parse_list(body)?, body, &x.metadata())?
+    };
     let fences = store.fences_of(x)?;
     let change = |deadline| store.apply(SAVE, changes, fences, deadline);
     once(RequestKey::of_http(x)?, store.commit(), x.deadline, change).await?;
@@ -235,9 +247,7 @@ fn of_steps<'a>(
     for step in steps {
         if step.operation.as_deref() == Some("publish") {
             let item = step.request.unwrap_or_default();
-            let data = item.value.map_or(Bytes::from_static(b"null"), |value| {
-                body.slice_ref(value.get().as_bytes())
-            });
+            let data = item.value.map_or(NULL, |value| body.slice_ref(value.get().as_bytes()));
             let Metadata(own) = item.metadata.unwrap_or_default();
             store.note_fences(&own)?;
             changes.publish(
@@ -337,8 +347,17 @@ fn change(
     let write_options = WriteOptions { etag: item.etag, concurrency, consistency, metadata: own };
     let Some(body) = body else { return store.delete(&key, write_options) };
     let value = item.value.map(|value| body.slice_ref(value.get().as_bytes()));
-    let value = value.unwrap_or(Bytes::from_static(b"null"));
-    store.set(&key, value, Some(names::JSON.to_owned()), write_options)
+    set_json(store, &key, value.unwrap_or(NULL), write_options)
+}
+
+/// The change that sets `key` to `json`, however its item was read.
+fn set_json(
+    store: &StateStore<'_>,
+    key: &str,
+    json: Bytes,
+    options: WriteOptions,
+) -> Result<Change, Fault> {
+    store.set(key, json, Some(names::JSON.to_owned()), options)
 }
 
 fn concurrency(word: Option<&str>) -> Result<Option<Concurrency>, Fault> {

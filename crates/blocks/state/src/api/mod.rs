@@ -21,6 +21,7 @@ mod outbox_cipher;
 mod outbox_publisher;
 pub(crate) mod pending;
 pub(crate) mod per_app;
+mod plain_item;
 pub(crate) mod problems;
 pub(crate) mod queues;
 mod scope;
