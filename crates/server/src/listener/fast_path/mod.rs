@@ -8,6 +8,7 @@
 
 mod decode;
 mod encode;
+mod fields;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +17,9 @@ use super::{
     timeouts::{RequestCount, TimeoutStream},
 };
 use bytes::{Buf, Bytes, BytesMut};
+use decode::Decoder;
 use encode::{Date, Framing, InvalidResponse};
-use http::{HeaderMap, Request, Response};
+use http::{Request, Response};
 use http_body::Body as _;
 use outrigger_calls::{Body, BoxError, LazyTimer, body, http1_wire::WriteQueue};
 use outrigger_kernel::{BoxFuture, World};
@@ -72,8 +74,7 @@ pub(super) struct FastPath<'a, S> {
     /// What has been read and not yet decoded.
     input: BytesMut,
     body_timer: LazyTimer,
-    /// The emptied headers of the last response, whose memory the next request uses.
-    spare_headers: HeaderMap,
+    decoder: Decoder,
     output: WriteQueue,
     date: Date,
 }
@@ -90,7 +91,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> FastPath<'a, S> {
             shutdown,
             input: BytesMut::new(),
             body_timer: LazyTimer::default(),
-            spare_headers: HeaderMap::new(),
+            decoder: Decoder::default(),
             output: WriteQueue::default(),
             date: Date::default(),
         }
@@ -130,8 +131,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> FastPath<'a, S> {
                 &mut self.date,
                 self.world,
             )?;
-            self.spare_headers = head.headers;
-            self.spare_headers.clear();
+            self.decoder.recycle(head.headers);
 
             self.send_body(body, sent.framing).await?;
             if sent.is_last {
@@ -154,8 +154,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> FastPath<'a, S> {
         }
 
         let mut received = self.input.split().freeze();
-        let headers = std::mem::take(&mut self.spare_headers);
-        let Some(head) = decode::head(&received, headers) else { return Ok(Next::Other(received)) };
+        let Some(head) = self.decoder.head(&received) else { return Ok(Next::Other(received)) };
 
         let content = if received.len() - head.bytes >= head.body_bytes {
             received.advance(head.bytes);

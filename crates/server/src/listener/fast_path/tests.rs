@@ -1,6 +1,6 @@
 //! Compares the fast path with hyper alone, on random and on damaged requests that arrive in random pieces, and tests its waits.
 
-use super::{BODY_WITHIN, Handler, decode};
+use super::{BODY_WITHIN, Decoder, Handler, fields};
 use crate::listener::{
     connection::builder,
     peers::LIMITS,
@@ -184,7 +184,9 @@ fn requests() -> impl Strategy<Value = Vec<u8>> {
     );
 
     let damage = (any::<Index>(), select(b"\r\n \t:0123,;\0\x7f\xff".as_slice()), 0..3);
-    (vec(request, 1..5), vec(damage, 0..2)).prop_map(|(requests, damages)| {
+    // The fields of a request that comes three times are known at the third.
+    let repeated = (request, select(&[1, 1, 3][..])).prop_map(|(text, times)| text.repeat(times));
+    (vec(repeated, 1..5), vec(damage, 0..2)).prop_map(|(requests, damages)| {
         let mut wire = requests.concat().into_bytes();
         for (place, byte, kind) in damages {
             let place = place.index(wire.len());
@@ -211,7 +213,7 @@ fn handlers_and_clients_see_the_same_as_with_hyper_alone() {
     let outcome = TestRunner::default().run(&(requests(), 20..400_usize), |(wire, piece)| {
         let first = Bytes::copy_from_slice(&wire[..piece.min(wire.len())]);
         all.set(all.get() + 1);
-        plain.set(plain.get() + usize::from(decode::head(&first, HeaderMap::new()).is_some()));
+        plain.set(plain.get() + usize::from(Decoder::default().head(&first).is_some()));
         let shown = String::from_utf8_lossy(&wire);
         prop_assert_eq!(run(&wire, piece, true), run(&wire, piece, false), "{:?}", shown);
         Ok(())
@@ -236,7 +238,7 @@ fn measuring(world: &Arc<dyn World>) -> Box<Handler> {
 
 #[tokio::test(start_paused = true)]
 async fn a_body_is_awaited_only_if_it_is_small_and_quick() {
-    let largest = decode::BODY_BYTES_MAX;
+    let largest = fields::BODY_BYTES_MAX;
     for (length, pause, how) in [
         (largest, BODY_WITHIN / 2, "whole"),
         (largest, BODY_WITHIN * 2, "streamed"),
