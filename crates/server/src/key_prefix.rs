@@ -97,7 +97,8 @@ impl KeyPrefix {
         if key.is_empty() {
             return Err(IllegalKey::Empty);
         }
-        if key.contains(KEY_SEPARATOR) {
+        // Looking for one byte is much quicker, and rules out nearly all keys.
+        if key.as_bytes().contains(&KEY_SEPARATOR.as_bytes()[0]) && key.contains(KEY_SEPARATOR) {
             return Err(IllegalKey::Separator { key: key.to_owned() });
         }
         let capacity = app_id.len() + namespace.len() + component.len() + key.len() + 3;

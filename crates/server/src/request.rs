@@ -5,6 +5,7 @@ use crate::{
     errors::{Fault, catalogue, malformed},
 };
 use bytes::{Bytes, BytesMut};
+use futures_util::future::poll_immediate;
 use http::{HeaderMap, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt;
@@ -133,8 +134,15 @@ pub(crate) async fn read(
     let mut first = Bytes::new();
     let mut rest = BytesMut::new();
     while !body.is_end_stream() {
-        let next = Deadline::after(world, PAUSE_MAX).earliest(deadline);
-        let frame = within(world, next, body.frame()).await.map_err(|_| {
+        // Most bodies have arrived with their head, and need no look at the clock.
+        let frame = match poll_immediate(body.frame()).await {
+            Some(frame) => Ok(frame),
+            None => {
+                let next = Deadline::after(world, PAUSE_MAX).earliest(deadline);
+                within(world, next, body.frame()).await
+            }
+        };
+        let frame = frame.map_err(|_| {
             let message = "the rest of the request body did not come in time";
             Fault::new(&catalogue::BODY_READ, message)
                 .status(StatusCode::REQUEST_TIMEOUT, tonic::Code::DeadlineExceeded)

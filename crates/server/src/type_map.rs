@@ -1,31 +1,43 @@
 //! A map with one value of each type, to which values are added through a shared reference.
 
+use foldhash::fast::FixedState;
 use std::{
     any::{Any, TypeId},
+    hash::BuildHasher,
     sync::OnceLock,
 };
 
-/// A linked list that only grows, so that a reference to a value lasts as long as the map. It is meant for a dozen types.
-#[derive(Debug, Default)]
-pub(crate) struct TypeMap(OnceLock<Box<Link>>);
+/// About as many as there are types.
+const BUCKETS: usize = 64;
+
+/// A hash table that only grows, so that a reference to a value lasts as long as the map.
+#[derive(Debug)]
+pub(crate) struct TypeMap([List; BUCKETS]);
+
+impl Default for TypeMap {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| List::new()))
+    }
+}
+
+type List = OnceLock<Box<Link>>;
 
 #[derive(Debug)]
 struct Link {
     /// The type of the value. Asking `cell` for it is a call into code that is seldom in the processor's cache.
     id: TypeId,
     cell: Box<dyn Any + Send + Sync>,
-    rest: TypeMap,
+    rest: List,
 }
 
 impl TypeMap {
     /// The cell for the value of type `T`.
     pub(crate) fn cell<T: Send + Sync + 'static>(&self) -> &OnceLock<T> {
         let id = TypeId::of::<T>();
-        let new =
-            || Box::new(Link { id, cell: Box::new(OnceLock::<T>::new()), rest: Self::default() });
-        let mut rest = self;
+        let new = || Box::new(Link { id, cell: Box::new(OnceLock::<T>::new()), rest: List::new() });
+        let mut rest = &self.0[FixedState::default().hash_one(id) as usize % BUCKETS];
         loop {
-            let link = rest.0.get_or_init(new);
+            let link = rest.get_or_init(new);
             if link.id == id
                 && let Some(cell) = link.cell.downcast_ref()
             {
