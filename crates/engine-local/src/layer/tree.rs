@@ -34,7 +34,7 @@ pub(super) struct Tree {
     root: Arc<Node>,
 }
 
-/// The way from the root to an entry: its index in each node, as the digits of a number to the base [`NODE_MAX`], the root's lowest.
+/// The way from the root to a leaf: the index of a child in each node, as the digits of a number to the base [`NODE_MAX`], the root's lowest.
 /// Any insertion or removal can make it lead elsewhere.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Route(u64);
@@ -43,9 +43,7 @@ impl Route {
     const BASE: u64 = NODE_MAX as u64;
 
     /// This route from one node higher, where it begins with the entry `at`.
-    ///
-    /// At the end of a full leaf `at` is [`NODE_MAX`], which is no digit. That leaf is then split, so the route is stale in any case, and
-    /// [`Tree::replace`] checks the slot that a route leads to. The carry cannot overflow: [`DEPTH_MAX`] leaves a route far below 64 bits.
+    /// It cannot overflow: [`DEPTH_MAX`] leaves a route far below 64 bits.
     fn below(self, at: usize) -> Self {
         Self(self.0 * Self::BASE + at as u64)
     }
@@ -120,7 +118,7 @@ impl Tree {
         node.entries.place(node.entries.search(keys, key))
     }
 
-    /// Inserts `slot` by its key. Returns what was at its place, and a route that leads to it unless a node was split.
+    /// Inserts `slot` by its key. Returns what was at its place, and a route that leads to its leaf unless a node was split.
     pub(super) fn insert(&mut self, keys: &impl Keys, slot: u32) -> (Place, Route) {
         let mut inserted =
             Inserted { place: Place::LeafStart, route: Route::default(), split: None };
@@ -136,20 +134,16 @@ impl Tree {
         (inserted.place, inserted.route)
     }
 
-    /// Replaces the slot `old` by `new`, which has the same key, without a search. Returns `false` if `route` does not lead to `old`.
+    /// Replaces the slot `old` by `new`, which has the same key, without a search. Returns `false` if `route` does not lead to the leaf of `old`.
     pub(super) fn replace(&mut self, mut route: Route, old: u32, new: u32) -> bool {
         let mut node = Arc::make_mut(&mut self.root);
         while !node.children.is_empty() {
             let Some(child) = node.children.get_mut(route.step()) else { return false };
             node = Arc::make_mut(child);
         }
-        match node.entries.slots[..node.entries.len].get_mut(route.step()) {
-            Some(slot) if *slot == old => {
-                *slot = new;
-                true
-            }
-            _ => false,
-        }
+        // The slot may have moved within its leaf. The counter of a topic does so with each message that is put before it.
+        let slots = &mut node.entries.slots[..node.entries.len];
+        slots.iter_mut().rfind(|slot| **slot == old).map(|slot| *slot = new).is_some()
     }
 
     /// Removes the slot with `key`. Shared nodes on the way are copied also if there is none.
@@ -229,7 +223,6 @@ impl Node {
         if self.children.is_empty() {
             let found = self.entries.search(keys, key);
             inserted.place = self.entries.place(found);
-            inserted.route = Route::default().below(found.unwrap_or_else(|at| at));
             match found {
                 Ok(at) => self.entries.slots[at] = slot,
                 Err(at) => inserted.split = self.add(keys, at, slot, None),
@@ -321,13 +314,15 @@ impl NodeEntries {
         // The heads say nothing about a key without the shared prefix. Whole keys do, so the prefix is compared only if
         // the key was not found between two of them.
         let candidates = low..high;
+        // The last one first: in a log, whose keys have long equal beginnings, the newest end is where keys are put and sought.
+        let mut middle = high.saturating_sub(1);
         while low < high {
-            let middle = low.midpoint(high);
             match keys.key(self.slots[middle]).cmp(key) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Greater => high = middle,
                 Ordering::Equal => return Ok(middle),
             }
+            middle = low.midpoint(high);
         }
         if self.shared == 0 || (candidates.start < low && low < candidates.end) {
             return Err(low);
@@ -501,7 +496,7 @@ impl Path<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Keys, NODE_MAX, Node, Place, Tree, UNUSED_HEAD, head};
+    use super::{Keys, NODE_MAX, Node, Place, Route, Tree, UNUSED_HEAD, head};
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
@@ -646,8 +641,10 @@ mod tests {
 
         // This moves the entry within its leaf.
         tree.remove(&arena, &key(1_499));
-        assert!(!tree.replace(route, 2_001, 2_002));
-        assert_eq!(tree.find(&arena, &key(1_500)), Some(2_001));
+        assert!(tree.replace(route, 2_001, 2_002));
+        assert!(!tree.replace(route, 2_001, 2_000), "that slot is gone");
+        assert!(!tree.replace(Route::default(), 2_002, 2_000), "that is another leaf");
+        assert_eq!(tree.find(&arena, &key(1_500)), Some(2_002));
         assert_eq!(tree.find(&arena, &key(1_501)), Some(1_501));
     }
 
