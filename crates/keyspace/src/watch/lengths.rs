@@ -27,23 +27,36 @@ impl Length {
     }
 }
 
-/// Sorted by table and length. A list, since every written key reads it, and it is short.
 #[derive(Debug, Default)]
-pub(super) struct Lengths(Vec<Length>);
+pub(super) struct Lengths {
+    /// Sorted by table and length. A list, since every written key reads it, and it is short.
+    all: Vec<Length>,
+    /// The [`digest`] of each table that is or has been in the list. Most written keys are of other tables.
+    tables: ByteSet,
+}
+
+/// Differs for the tables of one block, and for most tables of different blocks.
+fn digest(table: u16) -> u8 {
+    let [block, number] = table.to_be_bytes();
+    block.rotate_left(4) ^ number
+}
 
 impl Lengths {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
 
     pub(super) fn add(&mut self, prefix: &[u8]) {
         let at = self.find(prefix).unwrap_or_else(|at| {
             let table = table_of(prefix);
             let last_bytes = ByteSet::default();
-            self.0.insert(at, Length { table, bytes: prefix.len(), prefixes: 0, last_bytes });
+            self.all.insert(at, Length { table, bytes: prefix.len(), prefixes: 0, last_bytes });
             at
         });
-        let length = &mut self.0[at];
+        if let Some(table) = table_of(prefix) {
+            self.tables.insert(digest(table));
+        }
+        let length = &mut self.all[at];
         length.prefixes += 1;
         if let Some(last) = prefix.last() {
             length.last_bytes.insert(*last);
@@ -52,29 +65,30 @@ impl Lengths {
 
     pub(super) fn remove(&mut self, prefix: &[u8]) {
         let Ok(at) = self.find(prefix) else { return };
-        self.0[at].prefixes -= 1;
-        if self.0[at].prefixes == 0 {
-            self.0.remove(at);
+        self.all[at].prefixes -= 1;
+        if self.all[at].prefixes == 0 {
+            self.all.remove(at);
         }
     }
 
     fn find(&self, prefix: &[u8]) -> Result<usize, usize> {
         let sought = (table_of(prefix), prefix.len());
-        self.0.binary_search_by_key(&sought, |length| (length.table, length.bytes))
+        self.all.binary_search_by_key(&sought, |length| (length.table, length.bytes))
     }
 
     /// Visits each prefix of `key` that may be watched, `key` itself included.
     pub(super) fn for_each_prefix(&self, key: &[u8], mut visit: impl FnMut(&[u8])) {
         let mut visit_table = |first: usize, table: TableNumber| {
-            for length in self.0[first..].iter().take_while(|length| length.table == table) {
+            for length in self.all[first..].iter().take_while(|length| length.table == table) {
                 if let Some(prefix) = length.candidate(key) {
                     visit(prefix);
                 }
             }
         };
         visit_table(0, None);
-        if let table @ Some(_) = table_of(key) {
-            visit_table(self.0.partition_point(|length| length.table < table), table);
+        let table = table_of(key);
+        if table.is_some_and(|table| self.tables.contains(digest(table))) {
+            visit_table(self.all.partition_point(|length| length.table < table), table);
         }
     }
 }
