@@ -41,6 +41,7 @@
 
 pub(crate) mod limits;
 mod spans;
+mod wire;
 
 pub(crate) use spans::{Span, pack, unpack};
 
@@ -48,8 +49,8 @@ use crate::message::NewMessage;
 use bytes::Bytes;
 use outrigger_kernel::{StorageName, Wall, logical::HybridStamp};
 use outrigger_keyspace::{Corrupt, KeyRange, Record, Stamp, Table, Write};
-use prost::encoding;
 use std::{collections::BTreeMap, sync::LazyLock};
+use wire::{delimited, field, leading_data, put_leading_data};
 
 pub(crate) const TOPICS: Table<(String, String), Topic> = Table::new(0x0200);
 pub(crate) const MESSAGES: Table<(String, String, u32, Stamp), Message> = Table::new(0x0201);
@@ -451,69 +452,10 @@ pub(crate) fn key_of(stored: &[u8]) -> Option<&str> {
     std::str::from_utf8(delimited(stored, MESSAGE_KEY_TAG)?).ok()
 }
 
-/// The value of the length-delimited field `wanted`.
-fn delimited(stored: &[u8], wanted: u32) -> Option<&[u8]> {
-    let mut stored = field(stored, wanted)?;
-    let length = usize::try_from(encoding::decode_varint(&mut stored).ok()?).ok()?;
-    stored.get(..length)
-}
-
 /// Whether a stored [`Message`] is urgent.
 pub(crate) fn is_urgent(stored: &[u8]) -> bool {
     // Protobuf omits the field when it is false.
     field(stored, MESSAGE_URGENT_TAG).is_some()
-}
-
-const VARINT: u8 = encoding::WireType::Varint as u8;
-const DELIMITED: u8 = encoding::WireType::LengthDelimited as u8;
-/// A number of so many bytes cannot overflow.
-const SAFE_VARINT_BYTES: usize = 9;
-
-/// The rest of a stored record, starting at the value of the field `wanted`.
-fn field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
-    // Each delivery asks for several fields that are mostly absent, so the usual forms are passed over without the decoder.
-    // Those have a key of one byte: the tag, and the wire type in the three lowest bits.
-    while let [key @ 8..0x80, value @ ..] = stored {
-        let wire_type = key & 7;
-        if u32::from(key >> 3) == wanted {
-            break;
-        }
-        let size = match (wire_type, value) {
-            (DELIMITED, [length @ ..0x80, ..]) => 1 + usize::from(*length),
-            (DELIMITED, [low, high @ ..0x80, ..]) => {
-                2 + usize::from(low & 0x7f) + (usize::from(*high) << 7)
-            }
-            (VARINT, _) => match value.iter().take(SAFE_VARINT_BYTES).position(|byte| *byte < 0x80)
-            {
-                Some(last) => last + 1,
-                None => break,
-            },
-            _ => break,
-        };
-        stored = value.get(size..)?;
-    }
-    decode_to_field(stored, wanted)
-}
-
-/// The same for fields of any form.
-fn decode_to_field(mut stored: &[u8], wanted: u32) -> Option<&[u8]> {
-    while !stored.is_empty() {
-        let (tag, wire_type) = encoding::decode_key(&mut stored).ok()?;
-        if tag == wanted {
-            return Some(stored);
-        }
-        encoding::skip_field(wire_type, tag, &mut stored, encoding::DecodeContext::default())
-            .ok()?;
-    }
-    None
-}
-
-/// The payload of a stored [`Message`] that begins with it, and the fields after that.
-fn leading_data(stored: &[u8]) -> Option<(&[u8], &[u8])> {
-    const DATA_KEY: u8 = 1 << 3 | DELIMITED;
-    let mut rest = stored.strip_prefix(&[DATA_KEY])?;
-    let length = usize::try_from(encoding::decode_varint(&mut rest).ok()?).ok()?;
-    rest.split_at_checked(length)
 }
 
 impl Message {
@@ -532,6 +474,14 @@ impl Message {
             blob: None,
             redriven: false,
         }
+    }
+
+    /// Like [`Record::encode_record`], but faster: `prost` would clone the payload, which allocates its reference count.
+    pub(crate) fn into_stored(mut self) -> Bytes {
+        let mut stored = Vec::with_capacity(prost::Message::encoded_len(&self));
+        put_leading_data(&std::mem::take(&mut self.data), &mut stored);
+        prost::Message::encode_raw(&self, &mut stored);
+        stored.into()
     }
 
     /// Like [`Record::decode_record`], but faster: only the payload is taken from the shared buffer, and the rest from a slice.

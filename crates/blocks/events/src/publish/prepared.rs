@@ -178,7 +178,7 @@ pub(super) fn simple_writes(
     message: NewMessage,
     now: HybridStamp,
 ) -> Result<Vec<Write>, PublishError> {
-    let value = Message::new(message, now).encode_record();
+    let value = Message::new(message, now).into_stored();
     if value.len() > MESSAGE_BYTES_MAX {
         return Err(PublishError::MessageTooLarge { index: 0, bytes: value.len() });
     }

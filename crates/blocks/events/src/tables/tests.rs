@@ -109,14 +109,14 @@ proptest! {
         let damaged = |at: usize| [&whole[..at], &[byte], &whole[at + 1..]].concat();
         for stored in [whole.to_vec(), whole[..from_end].to_vec(), damaged(from_end), damaged(at % 2)] {
             for wanted in 1..=11 {
-                prop_assert_eq!(super::field(&stored, wanted), super::decode_to_field(&stored, wanted));
+                prop_assert_eq!(super::field(&stored, wanted), super::wire::decode_to_field(&stored, wanted));
             }
         }
     }
 }
 
 #[test]
-fn both_decoders_of_a_message_agree() {
+fn the_quick_ways_to_encode_and_decode_a_message_agree_with_prost() {
     use outrigger_keyspace::Record;
     for size in [0, 1, 200] {
         let message = super::Message {
@@ -128,6 +128,7 @@ fn both_decoders_of_a_message_agree() {
         };
         let whole = message.encode_record();
         assert_eq!(super::Message::decode_stored(&whole).unwrap(), message);
+        assert_eq!(message.clone().into_stored(), whole);
         for length in 0..whole.len() {
             let part = whole.slice(..length);
             assert_eq!(
