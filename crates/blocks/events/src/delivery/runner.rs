@@ -14,12 +14,21 @@ use futures_util::{
 };
 use outrigger_kernel::{BoxFuture, Deadline, Mono, TaskHandle, World, within};
 use std::{
-    any::Any, future::poll_fn, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration,
+    any::Any,
+    future::poll_fn,
+    panic::AssertUnwindSafe,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
 };
-use tokio::task::coop;
+use tokio::task::{coop, yield_now};
 
 /// The deadline of a delivery without a timeout.
 const NEVER: Deadline = Deadline(Mono(u64::MAX));
+
+/// A source that takes turns sends so many ordered deliveries before it prepares more, so that the app can work meanwhile. When a whole
+/// window goes out at once, the runtime and the app each wait while the other works.
+const ORDERED_PER_TURN: usize = 16;
 
 /// A delivery that is in flight for the machine, and has yet to be run.
 pub(crate) struct Started {
@@ -43,6 +52,8 @@ pub(crate) struct Runner {
     handles: Numbered<Handle>,
     /// These are first polled in the order in which they were added.
     ordered: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
+    /// How many were added since they were last polled.
+    unpolled: usize,
 }
 
 enum Handle {
@@ -53,7 +64,13 @@ enum Handle {
 
 impl Runner {
     pub(crate) fn new(world: Arc<dyn World>, commands: CommandSender) -> Self {
-        Self { world, commands, handles: Numbered::new(), ordered: FuturesUnordered::new() }
+        Self {
+            world,
+            commands,
+            handles: Numbered::new(),
+            ordered: FuturesUnordered::new(),
+            unpolled: 0,
+        }
     }
 
     /// Runs a delivery. Its end comes as [`Command::Ended`], or from [`Runner::ordered_outcomes`].
@@ -72,6 +89,7 @@ impl Runner {
                 outcome.map(move |ended| (number, ended.unwrap_or(Outcome::Cancelled))),
             ));
             self.handles.insert(number, Handle::Ordered(handle));
+            self.unpolled += 1;
         } else {
             self.spawn(number, outcome);
         }
@@ -90,15 +108,34 @@ impl Runner {
     /// Runs the ordered deliveries until some have ended, and returns those with their numbers.
     pub(crate) async fn ordered_outcomes(&mut self) -> Vec<(u64, Outcome)> {
         let ended = poll_fn(|context| {
-            let mut ended = Vec::new();
-            while let Poll::Ready(Some(delivery)) = self.ordered.poll_next_unpin(context) {
-                ended.push(delivery);
-            }
+            let ended = self.poll_ordered(context);
             if ended.is_empty() { Poll::Pending } else { Poll::Ready(ended) }
         });
         // The task yields to others here. A delivery that had to yield would lose its place in the order.
         coop::consume_budget().await;
         coop::unconstrained(ended).await
+    }
+
+    /// Whether the source should call [`Runner::end_turn`] before it runs more deliveries.
+    pub(crate) fn is_turn_over(&self) -> bool {
+        self.unpolled >= ORDERED_PER_TURN
+    }
+
+    /// Begins the new ordered deliveries, and yields to the task that sends them. Returns those that have ended.
+    pub(crate) async fn end_turn(&mut self) -> Vec<(u64, Outcome)> {
+        let ended = coop::unconstrained(poll_fn(|context| Poll::Ready(self.poll_ordered(context))));
+        let ended = ended.await;
+        yield_now().await;
+        ended
+    }
+
+    fn poll_ordered(&mut self, context: &mut Context<'_>) -> Vec<(u64, Outcome)> {
+        self.unpolled = 0;
+        let mut ended = Vec::new();
+        while let Poll::Ready(Some(delivery)) = self.ordered.poll_next_unpin(context) {
+            ended.push(delivery);
+        }
+        ended
     }
 
     /// Cancels deliveries. Each still reports its end.

@@ -11,7 +11,8 @@
 //!                         +-> save: one commit at a time; verdicts that arrive meanwhile go into the next
 //! ```
 //!
-//! On each wake-up it starts all work that is possible (a commit, a page read, a load, deliveries) and then waits.
+//! On each wake-up it starts all work that is possible (a commit, a page read, a load, deliveries) and then waits. Deliveries to a stream
+//! start a few at a time.
 //! Without messages it has no work and no timer: an idle group costs no processor time.
 //!
 //! This file has the loop, and the conditions that involve several parts. Each part has its own state, and works on the
@@ -76,7 +77,10 @@ use read_ahead::ReadAhead;
 use reads::Reads;
 use slow::SlowDeliveries;
 use start::{OpenedGroup, open};
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    future::ready,
+    sync::{Arc, atomic::Ordering},
+};
 use timer::Timer;
 use tokio::sync::{mpsc, oneshot};
 use urgent::UrgentSearch;
@@ -189,6 +193,12 @@ impl Dispatcher {
             }
             self.set_timer();
 
+            let has_more_to_start = self.deliveries.runner.is_turn_over();
+            if has_more_to_start {
+                let ended = self.deliveries.runner.end_turn().await;
+                ended.into_iter().for_each(|(number, outcome)| self.finish(number, outcome));
+            }
+
             let assignment = &self.assignment;
             let reads = &mut self.reads;
             let ledger = &mut self.ledger;
@@ -243,6 +253,7 @@ impl Dispatcher {
                     self.urgent.on_signal();
                 }
                 () = self.timer.elapsed() => {}
+                () = ready(()), if has_more_to_start => {}
             }
         }
     }
@@ -346,11 +357,11 @@ impl Dispatcher {
         self.lease.check(&self.assignment, &self.claimed, has_work);
     }
 
-    /// Starts deliveries of ready messages to the consumers that have credit.
+    /// Starts deliveries of ready messages to the consumers that have credit, until the turn is over.
     fn start_deliveries(&mut self) {
         let now = self.assignment.now();
         let holds_streams = self.read_ahead.holds_streams();
-        while !self.is_blocked() {
+        while !self.deliveries.runner.is_turn_over() && !self.is_blocked() {
             let next =
                 self.deliveries.start_next(&self.assignment, &mut self.ledger, holds_streams, now);
             if next.is_break() {

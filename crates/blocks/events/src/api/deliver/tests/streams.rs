@@ -10,7 +10,7 @@ use crate::{
         stream_ends::{Events, Verdicts},
     },
 };
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use outrigger_calls::AppProtocol;
 use outrigger_proto::runtime::v1 as pb;
 use std::{sync::Arc, time::Duration};
@@ -60,6 +60,27 @@ async fn events_come_and_verdicts_settle_them() {
     fixture.publish("orders", [event("2", "x")]).await;
     assert_eq!(next(&fixture, &mut events).await.id, "2");
     assert!(judge.settle("2", 0));
+}
+
+#[tokio::test]
+async fn the_first_events_of_a_window_go_out_before_the_others_are_prepared() {
+    const WINDOW: usize = 64;
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    let (mut events, _judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    let window = (0..WINDOW).map(|number| event(&number.to_string(), "x"));
+    let publishing = fixture.publish("orders", window);
+    let first_batch = async {
+        events.next().await;
+        1 + std::iter::from_fn(|| events.next().now_or_never()).count()
+    };
+    let (_, first_batch) = fixture.soon(async { tokio::join!(publishing, first_batch) }).await;
+    assert!(first_batch <= WINDOW / 2, "{first_batch}");
+
+    // The others follow in order, and without any verdict.
+    for number in first_batch..WINDOW {
+        assert_eq!(next(&fixture, &mut events).await.id, number.to_string());
+    }
 }
 
 #[tokio::test]
