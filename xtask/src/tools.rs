@@ -83,6 +83,13 @@ pub(crate) fn mermaid(folder: &str) -> Result<PathBuf> {
 
 /// Installs the `llvm-profdata` of rustc's LLVM version, and answers where it is.
 pub(crate) fn llvm_profdata() -> Result<String> {
+    // Another version refuses the profiles, and conda-forge can be months behind Rust.
+    if shell::exists("rustup") {
+        shell::run(&mut shell::command("rustup", &["component", "add", "llvm-tools"]))?;
+        let libraries = shell::output(&mut shell::command("rustc", &["--print", "target-libdir"]))?;
+        return Ok(format!("{}/../bin/llvm-profdata", libraries.trim()));
+    }
+
     let compiler = shell::output(&mut shell::command("rustc", &["-vV"]))?;
     let version =
         compiler.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
