@@ -35,7 +35,7 @@ pub(super) struct Lengths {
     tables: ByteSet,
 }
 
-/// Differs for the tables of one block, and for most tables of different blocks.
+/// One byte for a table. If two tables have the same, a key is only searched for in vain.
 fn digest(table: u16) -> u8 {
     let [block, number] = table.to_be_bytes();
     block.rotate_left(4) ^ number

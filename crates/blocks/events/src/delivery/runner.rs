@@ -26,8 +26,8 @@ use tokio::task::{coop, yield_now};
 /// The deadline of a delivery without a timeout.
 const NEVER: Deadline = Deadline(Mono(u64::MAX));
 
-/// A source that takes turns sends so many ordered deliveries before it prepares more, so that the app can work meanwhile. When a whole
-/// window goes out at once, the runtime and the app each wait while the other works.
+/// The length of a *turn*: the dispatcher sends so many ordered deliveries before it prepares more, so that the app can work meanwhile.
+/// When a whole window goes out at once, the runtime and the app each wait while the other works.
 const ORDERED_PER_TURN: usize = 16;
 
 /// A delivery that is in flight for the machine, and has yet to be run.
