@@ -24,6 +24,7 @@ mod counts;
 mod etcd;
 mod etcd_locks;
 mod field;
+mod floor;
 mod inside;
 mod load;
 mod machine;

@@ -57,6 +57,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
+/// The median of the per-round ratios.
+pub(crate) fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
+    median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect())
+}
+
 /// Nanoseconds in the unit that reads best.
 pub(crate) fn time(nanoseconds: f64) -> String {
     match nanoseconds {

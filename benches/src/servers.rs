@@ -11,19 +11,26 @@ use tokio::{net::TcpListener, runtime::Builder};
 
 /// `serve constant PORT`: every request is answered with the same 100 bytes, after its body was read. `serve nothing PORT`:
 /// every request is answered with 204, after its body was read. `serve subscriber PORT`: the same, and it subscribes to many
-/// topics.
+/// topics. `serve grpc PORT`: see [`floor`](crate::floor).
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     if arguments.first().is_some_and(|kind| kind == "sleepy" || kind == "relay") {
         return crate::field::listen(arguments);
     }
-    let [kind, port] = arguments else { bail!("usage: serve constant|nothing|subscriber PORT") };
+    let [kind, port] = arguments else {
+        bail!("usage: serve constant|nothing|subscriber|grpc PORT")
+    };
+    let port: u16 = port.parse().context("not a port")?;
+    if kind == "grpc" {
+        // Its clients need most of the machine, and a second thread would only add wake-ups.
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        return runtime.block_on(crate::floor::listen(port));
+    }
     let kind = match kind.as_str() {
         "constant" => Kind::Constant,
         "nothing" => Kind::Nothing,
         "subscriber" => Kind::Subscriber,
         _ => bail!("there is no server '{kind}'"),
     };
-    let port: u16 = port.parse().context("not a port")?;
     Builder::new_multi_thread().enable_all().build()?.block_on(listen(port, kind))
 }
 

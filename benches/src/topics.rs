@@ -18,6 +18,11 @@ use tonic::{Streaming, transport::Channel};
 /// The data of an event that our consumer fails at.
 pub(crate) const POISON: &str = "false";
 
+/// 100 bytes of JSON.
+pub(crate) fn payload() -> Vec<u8> {
+    format!("\"{}\"", "x".repeat(98)).into_bytes()
+}
+
 /// A consumer that receives and acknowledges messages.
 pub(crate) enum Consumer {
     /// Through a gRPC stream.

@@ -2,7 +2,7 @@
 
 use crate::{
     load::Sample,
-    process::{Folder, Server, binary, outrigger_on, port},
+    process::{Folder, Server, bare, binary, outrigger_on, port},
     store::{nanoseconds, runtime},
 };
 use anyhow::{Context, Result};
@@ -54,10 +54,22 @@ impl WorkflowApp {
     }
 
     pub(crate) fn start_in(home: Folder, binary: &Path, flags: &[&str]) -> Result<Self> {
-        let runtime = runtime()?;
         let grpc = port()?;
         let flags = [&["--app-id", "flows"], flags].concat();
         let (server, _) = outrigger_on(grpc, binary, home.path(), &flags)?;
+        Self::connect(home, server, grpc)
+    }
+
+    /// The same worker and clients, with [a server that stores nothing](crate::floor) in place of the runtime.
+    pub(crate) fn start_on_floor() -> Result<Self> {
+        let home = Folder::new()?;
+        let server = bare(&home, "grpc")?;
+        let grpc = server.port;
+        Self::connect(home, server, grpc)
+    }
+
+    fn connect(home: Folder, server: Server, grpc: u16) -> Result<Self> {
+        let runtime = runtime()?;
         let address = format!("http://127.0.0.1:{grpc}");
         let lateness = connect_worker(&runtime, &address);
         let channel = runtime.block_on(Channel::from_shared(address)?.connect())?;

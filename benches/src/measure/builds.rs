@@ -3,7 +3,7 @@
 use crate::{
     measure::{events, http, invoke},
     process::{Folder, binary, outrigger_on, part, port},
-    report::{median, rate, time},
+    report::{median, rate, ratio, time},
     workflow_app::WorkflowApp,
 };
 use anyhow::{Result, bail};
@@ -55,7 +55,6 @@ pub(crate) fn workflows(binaries: &[String]) -> Result<()> {
         let cpu = time(apps[at].server.cpu()? * 1e9 / counts[at] as f64);
         println!("{binary}: {}, processor {cpu} each", rate(median(rates[at].clone())));
     }
-    let ratios = rates[1].iter().zip(&rates[0]).map(|(second, first)| second / first);
-    println!("the second by the first: {:.3}", median(ratios.collect()));
+    println!("the second by the first: {:.3}", ratio(&rates[1], &rates[0]));
     Ok(())
 }

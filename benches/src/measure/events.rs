@@ -8,11 +8,11 @@ use crate::{
     machine::sync_price,
     measure::http::{Side, Turn},
     pipe::{self, Dialect, Grpc, JetStream},
-    process::{Folder, Server, outrigger_grpc, own_cpu},
-    report::{Figure, median, rate, time},
+    process::{Folder, Server, bare, outrigger_grpc, own_cpu},
+    report::{Figure, median, rate, ratio, time},
     store::{nanoseconds, runtime},
     swarm::{self, Script},
-    topics::{Consumer, Publisher},
+    topics::{Consumer, Publisher, payload},
     wire::request,
 };
 use anyhow::{Result, bail};
@@ -34,6 +34,7 @@ struct Servers {
     durable: Nats,
     /// Syncs every two minutes.
     usual: Nats,
+    floor: Server,
 }
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
@@ -44,7 +45,8 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
     let usual = Nats::start(&[])?;
     durable.make_stream(STREAM)?;
     usual.make_stream(STREAM)?;
-    let servers = Servers { ours, grpc, durable, usual };
+    let floor = bare(&home, "grpc")?;
+    let servers = Servers { ours, grpc, durable, usual, floor };
     let mut figures = servers.published()?;
     figures.push(servers.consumed()?);
     figures.push(servers.delivered()?);
@@ -102,11 +104,6 @@ async fn steadily(ports: &[u16]) -> Result<()> {
         println!("{port}: from publish to consumer p50 {p50}, p99 {p99}");
     }
     Ok(())
-}
-
-/// 100 bytes of JSON.
-fn payload() -> Vec<u8> {
-    format!("\"{}\"", "x".repeat(98)).into_bytes()
 }
 
 pub(super) fn publish_event(topic: &str) -> Grpc {
@@ -188,13 +185,15 @@ impl Servers {
     fn consumed(&self) -> Result<Figure> {
         let runtime = runtime()?;
         let mut ours = Vec::new();
+        let mut floor = Vec::new();
         let mut theirs = Vec::new();
         for round in 0..ROUNDS {
             let topic = format!("backlog-{round}");
             let count = pipe::closed(self.grpc, &mut publish_event(&topic), 256, ROUND)?.count();
-            ours.push(runtime.block_on(async {
-                drain(Consumer::ours(self.grpc, &topic).await?, count).await
-            })?);
+            for (port, rates) in [(self.grpc, &mut ours), (self.floor.port, &mut floor)] {
+                let drained = async { drain(Consumer::ours(port, &topic).await?, count).await };
+                rates.push(runtime.block_on(drained)?);
+            }
             let port = self.usual.port;
             let count = pipe::closed(port, &mut jet_stream(&topic), 256, ROUND)?.count();
             let subject = format!("{STREAM}.{topic}");
@@ -202,9 +201,13 @@ impl Servers {
                 drain(Consumer::jet_stream(port, STREAM, &subject).await?, count).await
             })?);
         }
-        let ratio = median(ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs).collect());
+        let floor_ratio = ratio(&floor, &theirs);
+        let ratio = ratio(&ours, &theirs);
+        let [theirs, floor] = [theirs, floor].map(|rates| rate(median(rates)));
         Ok(Figure::new("consumed and acknowledged one by one, one consumer", rate(median(ours)))
-            .beside(format!("JetStream: {}; ratio {ratio:.2}", rate(median(theirs))))
+            .beside(format!(
+                "JetStream: {theirs}; ratio {ratio:.2}. A server that only streams one event: {floor}; its ratio {floor_ratio:.2}"
+            ))
             .goal("1.0x or more", ratio >= 1.0))
     }
 

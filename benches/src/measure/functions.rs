@@ -1,10 +1,10 @@
 //! What does a workflow of our own libraries cost beside one of Restate or Temporal in the same language, and does a step get slower
 //! as its history grows? The programs are in `benches/functions`.
 
-use super::workflow_peers::{ROUNDS, SECONDS, Side, node, ratio, tools};
+use super::workflow_peers::{ROUNDS, SECONDS, Side, node, tools};
 use crate::{
     process::{Folder, Server, outrigger},
-    report::{Figure, median},
+    report::{Figure, median, ratio},
 };
 use anyhow::{Context, Result};
 use std::{

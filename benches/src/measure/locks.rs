@@ -9,7 +9,7 @@ use crate::{
     load::Sample,
     measure::writes::etcd_server,
     process::{Folder, Server, outrigger},
-    report::{Figure, median, rate, time},
+    report::{Figure, median, rate, ratio, time},
     store::nanoseconds,
     swarm::{self, Script},
     wire::{Protocol, Wire, request},
@@ -49,7 +49,7 @@ impl Side {
     }
 
     fn times(&self, other: &Self) -> f64 {
-        median(self.rates.iter().zip(&other.rates).map(|(ours, theirs)| ours / theirs).collect())
+        ratio(&self.rates, &other.rates)
     }
 }
 

@@ -46,11 +46,6 @@ impl Side {
     }
 }
 
-/// The median of the per-round ratios.
-pub(super) fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
-    median(ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect())
-}
-
 impl Side {
     /// One round on a new Restate with this number of partitions.
     pub(super) fn measure_restate(&mut self, partitions: &str, at_once: &str) -> Result<()> {

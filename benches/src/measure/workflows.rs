@@ -4,10 +4,10 @@
 //! SDK for JavaScript, in whose process its steps run too; that of Temporal by its SDK for Go. Restate is asked twice: as it
 //! comes, with 24 partitions, and with one.
 
-use super::workflow_peers::{ROUNDS, SECONDS, Side, ratio, tools};
+use super::workflow_peers::{ROUNDS, SECONDS, Side, tools};
 use crate::{
     process::own_cpu,
-    report::{Figure, rate, time},
+    report::{Figure, rate, ratio, time},
     saga_app::SagaApp,
     workflow_app::WorkflowApp,
 };
@@ -16,14 +16,17 @@ use std::{process::Command, time::Duration};
 
 pub(crate) fn run() -> Result<Vec<Figure>> {
     let ours = WorkflowApp::start()?;
+    let on_floor = WorkflowApp::start_on_floor()?;
     let sagas = SagaApp::start()?;
     let mut figures = Vec::new();
     for at_once in ["1", "64"] {
-        let [mut own, mut saga, mut usual, mut one, mut temporal] = <[Side; 5]>::default();
+        let [mut own, mut floor, mut saga, mut usual, mut one, mut temporal] =
+            <[Side; 6]>::default();
         for _ in 0..ROUNDS {
             let count = at_once.parse()?;
             let time = Duration::from_secs(SECONDS.parse()?);
             own.add(&ours.load(count, time).with_context(|| ours.server.log())?);
+            floor.add(&on_floor.load(count, time).with_context(|| on_floor.server.log())?);
             saga.add(&sagas.load(count, time).with_context(|| sagas.server.log())?);
             let load = Command::new(tools().join("temporal-load/load"));
             temporal.measure_temporal(load, at_once)?;
@@ -44,9 +47,17 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             let ratio = peers.iter().map(|peer| ratio(&own.p50s, &peer.p50s)).fold(0.0, f64::max);
             figure.beside(beside(ratio)).goal("a third of its median", ratio <= 1.0 / 3.0)
         } else {
-            let ratio =
-                peers.iter().map(|peer| ratio(&own.rates, &peer.rates)).fold(f64::MAX, f64::min);
-            figure.beside(beside(ratio)).goal("4x or more", ratio >= 4.0)
+            let to_best = |side: &Side| {
+                peers.iter().map(|peer| ratio(&side.rates, &peer.rates)).fold(f64::MAX, f64::min)
+            };
+            let ratio = to_best(&own);
+            let beside = format!(
+                "{}. The same SDK on a server that stores nothing: {}; its ratio {:.2}",
+                beside(ratio),
+                floor.summary(),
+                to_best(&floor)
+            );
+            figure.beside(beside).goal("4x or more", ratio >= 4.0)
         });
         let [to_sdk, to_usual, to_one] =
             [&own, &usual, &one].map(|it| ratio(&saga.rates, &it.rates));

@@ -4,7 +4,7 @@
 
 use super::{CLIENTS, KEYS, ROUND, ROUNDS, VALUE, component, reads, round, writes};
 use crate::{
-    report::{Figure, median, rate},
+    report::{Figure, median, rate, ratio},
     store::runtime,
 };
 use anyhow::{Error, Result, bail, ensure};
@@ -47,7 +47,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
             ours.push(runtime.block_on(round(CLIENTS, &work))?.rate());
             theirs.push(direct(&server, verb)?);
         }
-        let ratio = median(ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs).collect());
+        let ratio = ratio(&ours, &theirs);
         figures.push(
             Figure::new(
                 &format!("{KIND} through the companion, {what}, {CLIENTS} clients"),

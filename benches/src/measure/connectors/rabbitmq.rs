@@ -3,7 +3,7 @@
 
 use super::{Operation, ROUNDS, TOPIC, VALUE, compared, component, operation, publishes, soon};
 use crate::{
-    report::{Figure, median, rate},
+    report::{Figure, median, rate, ratio},
     store::runtime,
 };
 use anyhow::{Context, Result, anyhow, ensure};
@@ -62,7 +62,7 @@ pub(crate) fn run() -> Result<Vec<Figure>> {
         ours.push(runtime.block_on(consume(&*broker))?);
         plain.push(runtime.block_on(consume_plainly(&connection))?);
     }
-    let ratio = median(ours.iter().zip(&plain).map(|(ours, plain)| ours / plain).collect());
+    let ratio = ratio(&ours, &plain);
     let consuming = Figure::new("pubsub.rabbitmq, consuming a backlog", rate(median(ours)))
         .beside(format!("its plain client: {}; ratio {ratio:.2}", rate(median(plain))))
         .goal("0.8 or more", ratio >= 0.8);
