@@ -1,9 +1,9 @@
 //! The settings of a fallback, and its state. `invoke/fallback/` runs its steps.
 
 use crate::{
-    Body, CanonicalPath, body, grpc_wire,
+    Body, CanonicalPath, body,
+    grpc_wire::{self, is_grpc},
     header_value::header_value,
-    http_client::is_grpc,
     marks::DEGRADED,
     outcome::{CallKind, grpc_class},
 };

@@ -110,6 +110,13 @@ pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
     }
 }
 
+/// Whether the content type is gRPC.
+#[must_use]
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// Writes `grpc-timeout` in the finest unit that eight digits hold, rounded down.
 #[must_use]
 pub fn format_timeout(timeout: Duration) -> HeaderValue {

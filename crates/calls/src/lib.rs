@@ -34,6 +34,7 @@
 //! | `identity.rs` | which request a call is, and which attempt |
 //! | `url_login.rs` | the user and password in a URL: sent as a header, and kept out of messages |
 //! | `http1_wire.rs` | the parts of HTTP/1.1 that the server uses too |
+//! | `hpack.rs` | which header values stay out of the table of an HTTP/2 connection |
 //! | `rare_headers.rs` | [`RareHeaders`]: cheap look-ups of headers that most requests do not have |
 //! | `marks.rs` | the headers of calls from a gateway, of sessions, versions and upgrades |
 //!
@@ -62,6 +63,7 @@ mod fault_injection;
 mod grpc_error;
 mod grpc_wire;
 mod header_value;
+mod hpack;
 pub mod http1_wire;
 mod http_client;
 pub mod identity;
@@ -103,6 +105,7 @@ pub use error::{CallError, Phase};
 pub use fallback::{CallFallback, FallbackSettings, GrpcFallback, StaticAnswer, is_switched_off};
 pub use fault_injection::{FaultInjection, FaultSettings};
 pub use header_value::header_value;
+pub use hpack::never_index_changing_values;
 pub use http_client::{
     AddressScope, BadTls, BodyError, ClientTls, DeferredWaker, Dialer, IDLE_DEFAULT, LazyTimer,
     REPLAY_BYTES_MAX, STREAM_IDLE_DEFAULT, TcpHost, Timeouts, Trust, is_hop_by_hop,

@@ -4,7 +4,7 @@ use crate::{
     Body, CallError, Caller, CanonicalPath, Directory, HeaderEdits, Invocation, Invoker, Target,
     Timeouts, body,
     directory::table::key,
-    http_client::is_grpc,
+    grpc_wire::is_grpc,
     peers::wire::{
         CALLEE, CALLER, CLOCK, DUE, OPERATION, PEER_HEADERS, PROTOCOL, observe_stamp, parts,
         refusal, stamp, strip, unreadable,

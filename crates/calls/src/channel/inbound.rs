@@ -12,7 +12,8 @@
 use super::{AppChannel, in_flight::busy_until_end};
 use crate::{
     Body, CallError, CallerLimits, Timeouts,
-    http_client::{Outgoing, is_grpc},
+    grpc_wire::is_grpc,
+    http_client::Outgoing,
     marks::LEVEL,
     outcome::{final_result, grpc_class, http_class},
 };

@@ -22,7 +22,9 @@ use super::{
     pool::{Connection, Pool, Reuse},
     proxy_route::ProxyError,
 };
-use crate::{Body, BoxError, CallError, Phase, RareHeaders, Timeouts, marks};
+use crate::{
+    Body, BoxError, CallError, Phase, RareHeaders, Timeouts, marks, never_index_changing_values,
+};
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
     header::{CONTENT_LENGTH, CONTENT_TYPE, HOST},
@@ -245,6 +247,7 @@ impl Pool {
         let headers = request.headers_mut();
         headers.remove(HOST);
         correct_length(headers, outgoing.upload.length());
+        never_index_changing_values(headers);
         Ok(request)
     }
 

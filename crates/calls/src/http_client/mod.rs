@@ -55,7 +55,7 @@ pub(crate) use pool::{Pool, PoolSettings};
 pub(crate) use proxies::Proxies;
 pub(crate) use proxy_route::ProxyRoute;
 pub use read_budget::poll_read_in_budget;
-pub(crate) use request::{AGENT, Field, Outgoing, Upload, correct_length, is_grpc};
+pub(crate) use request::{AGENT, Field, Outgoing, Upload, correct_length};
 pub use request::{REPLAY_BYTES_MAX, is_hop_by_hop, remove_headers, strip_hop_by_hop};
 pub use resolver::resolve;
 pub(crate) use retry_buffer::{RetryMemory, Spare};

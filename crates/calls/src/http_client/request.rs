@@ -9,7 +9,7 @@ use crate::{Body, BoxError, CallError, NEVER, RareHeaders, body, call_info::Call
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request,
-    header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, TE},
+    header::{CONNECTION, CONTENT_LENGTH, TE},
     request::Parts,
 };
 use http_body::{Body as _, Frame};
@@ -305,12 +305,6 @@ pub(crate) fn correct_length(headers: &mut HeaderMap, length: Option<u64>) {
             }
         }
     }
-}
-
-/// Whether the content type is gRPC.
-pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// The `User-Agent` of a request that has none.

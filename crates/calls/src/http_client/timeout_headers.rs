@@ -1,9 +1,9 @@
 //! The headers in which a request says how long its caller waits.
 
-use super::{Outgoing, is_grpc};
+use super::Outgoing;
 use crate::{
     Timeouts,
-    grpc_wire::{GRPC_TIMEOUT, format_timeout},
+    grpc_wire::{GRPC_TIMEOUT, format_timeout, is_grpc},
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use outrigger_kernel::{Deadline, Mono, World, whole_millis};

@@ -11,7 +11,9 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{header, request::Parts};
-use outrigger_calls::{Body, CallError, Gate, GatedCall, body, identity::RequestIdentity};
+use outrigger_calls::{
+    Body, CallError, Gate, GatedCall, body, grpc::is_grpc, identity::RequestIdentity,
+};
 use outrigger_kernel::{BoxFuture, Deadline};
 use std::sync::{Arc, Weak};
 
@@ -50,12 +52,12 @@ impl Gate for KeyGate {
                     .await?;
             held(memory, Whole(content))
         };
-        Box::pin(async { reading.await.map_err(|fault| reply(is_grpc(head), fault)) })
+        Box::pin(async { reading.await.map_err(|fault| reply(is_grpc(&head.headers), fault)) })
     }
 
     fn pass(&self, call: GatedCall) -> BoxFuture<'static, Result<Reply, CallError>> {
         let host = self.0.upgrade();
-        let is_grpc = is_grpc(call.head());
+        let is_grpc = is_grpc(&call.head().headers);
         Box::pin(async move {
             let Some(host) = host else { return Ok(reply(is_grpc, stopping())) };
             match in_task(&host, handle(Arc::clone(&host), call)).await {
@@ -77,12 +79,6 @@ async fn handle(host: Arc<Host>, mut call: GatedCall) -> Result<Result<Reply, Ca
         CallError::Away { app: host.app_id.to_string() }
     };
     keyed.once(Box::pin(call.send(app, withdrawn)), CallError::nothing_sent).await
-}
-
-fn is_grpc(head: &Parts) -> bool {
-    head.headers
-        .get(header::CONTENT_TYPE)
-        .is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 fn reply(is_grpc: bool, fault: Fault) -> Reply {

@@ -2,6 +2,7 @@
 
 use super::{
     ShutdownSignal,
+    date::Http2Dates,
     streams::{StreamExecutor, Streams},
     timeouts::{InFlight, RequestCount, TimeoutStream},
     unread_response::ReadProgress,
@@ -9,7 +10,7 @@ use super::{
 use crate::host::Host;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use http_body::{Body, Frame, SizeHint};
 use hyper::{
     body::Incoming,
@@ -102,6 +103,8 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
     builder
         .http2()
         .timer(TokioTimer::new())
+        // `service` does this.
+        .auto_date_header(false)
         .max_concurrent_streams(limits.streams)
         .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
         .initial_stream_window_size(STREAM_WINDOW)
@@ -136,11 +139,13 @@ where
 {
     let requests = Arc::<RequestCount>::default();
     let stream = TimeoutStream::new(socket, Arc::clone(&requests), Arc::clone(world));
-    builder.serve_connection(TokioIo::new(stream), service(requests, handler)).into_owned()
+    let service = service(Arc::clone(world), requests, handler);
+    builder.serve_connection(TokioIo::new(stream), service).into_owned()
 }
 
 /// A service that answers requests with `handler`, and counts them for the connection's timeouts.
 pub(super) fn service<A, F, B>(
+    world: Arc<dyn World>,
     requests: Arc<RequestCount>,
     handler: A,
 ) -> impl Service<
@@ -155,10 +160,15 @@ where
     F: Future<Output = Response<B>> + Send + 'static,
     B: ResponseBody,
 {
+    let dates = Arc::new(Http2Dates::new(world));
     service_fn(move |request: Request<Incoming>| {
         let in_flight = requests.begin();
+        let dates = (request.version() == Version::HTTP_2).then(|| Arc::clone(&dates));
         // Not an `async` block, which would hold the handler's future twice, and copy it.
-        handler(request).map(|response| {
+        handler(request).map(|mut response| {
+            if let Some(dates) = dates {
+                dates.complete(response.headers_mut());
+            }
             Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, in_flight)))
         })
     })

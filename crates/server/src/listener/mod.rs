@@ -14,6 +14,7 @@ mod authenticated;
 mod browsers;
 mod clients;
 mod connection;
+mod date;
 mod direct;
 mod early_response;
 mod fast_path;

@@ -67,7 +67,7 @@ impl WebServer {
                 response
             })
         };
-        let service = service(requests, answer);
+        let service = service(Arc::clone(&self.world), requests, answer);
         let connection =
             self.builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
         self.serve_to_end(connection)

@@ -3,6 +3,7 @@
 //! The types of `http` allow no line break in a reason, a name or a value. The fields that frame the message are written here,
 //! and the body is held to them.
 
+use crate::listener::date::Date;
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header, response::Parts};
 use http_body::Body as _;
@@ -11,10 +12,7 @@ use outrigger_calls::{
     Body,
     http1_wire::{LINE_END, WriteQueue, decimal, list_items},
 };
-use outrigger_kernel::{Mono, World};
-use std::time::{Duration, UNIX_EPOCH};
-
-const MILLIS_PER_SECOND: u64 = 1_000;
+use outrigger_kernel::World;
 
 /// A response that cannot be sent. Its connection is closed.
 #[derive(Debug, thiserror::Error)]
@@ -72,27 +70,6 @@ pub(super) struct Announced {
     pub(super) is_last: bool,
 }
 
-/// The line with the header `Date`, which is formatted once a second.
-#[derive(Default)]
-pub(super) struct Date {
-    text: String,
-    valid_until: Option<Mono>,
-}
-
-impl Date {
-    fn now(&mut self, world: &dyn World) -> &str {
-        let now = world.mono();
-        if self.valid_until.is_none_or(|until| until <= now) {
-            let millis = world.wall().0;
-            let rest_of_second = MILLIS_PER_SECOND - millis % MILLIS_PER_SECOND;
-            let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(millis));
-            self.text = format!("date: {date}\r\n");
-            self.valid_until = Some(now.plus(Duration::from_millis(rest_of_second)));
-        }
-        &self.text
-    }
-}
-
 /// Queues the head of the response with `body`.
 pub(super) fn head(
     output: &mut WriteQueue,
@@ -127,7 +104,7 @@ pub(super) fn head(
 
     let framing = framing_field(output, head, body)?;
     if !has_date {
-        output.text(date.now(world).as_bytes());
+        output.text(date.line(world).as_bytes());
     }
     output.text(LINE_END);
     Ok(Announced { framing, is_last: must_close || says_close })

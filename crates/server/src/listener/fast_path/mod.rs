@@ -14,11 +14,12 @@ mod tests;
 
 use super::{
     ShutdownSignal,
+    date::Date,
     timeouts::{RequestCount, TimeoutStream},
 };
 use bytes::{Buf, Bytes, BytesMut};
 use decode::Decoder;
-use encode::{Date, Framing, InvalidResponse};
+use encode::{Framing, InvalidResponse};
 use http::{Request, Response};
 use http_body::Body as _;
 use outrigger_calls::{Body, BoxError, LazyTimer, body, http1_wire::WriteQueue};
