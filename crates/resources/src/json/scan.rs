@@ -3,6 +3,8 @@
 //! Nearly all strings have no escapes, and only have to be found. Where a function here returns `None`, the caller asks `serde_json`,
 //! which also has the error messages. The functions are inlined, since this crate is optimised for size.
 
+mod usual;
+
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Deserializer, value::RawValue};
 
@@ -43,6 +45,11 @@ pub fn end_of_plain_string(json: &[u8], start: usize) -> Option<usize> {
 #[inline]
 #[must_use]
 pub fn end_of_value(json: &str, start: usize) -> Option<usize> {
+    usual::end_of_value(json.as_bytes(), start).or_else(|| end_of_any_value(json, start))
+}
+
+#[inline]
+fn end_of_any_value(json: &str, start: usize) -> Option<usize> {
     let rest = json.get(start..).filter(|rest| !rest.bytes().next().is_some_and(is_space))?;
     let mut values = Deserializer::from_str(rest).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
@@ -98,8 +105,7 @@ impl<'a> Scanner<'a> {
     #[inline]
     pub fn value(&mut self) -> Option<&'a str> {
         self.peek()?;
-        let plain_end = end_of_plain_string(self.json.as_bytes(), self.at);
-        Some(self.take_to(plain_end.or_else(|| end_of_value(self.json, self.at))?))
+        Some(self.take_to(end_of_value(self.json, self.at)?))
     }
 
     /// Whether nothing but space is left.
