@@ -58,15 +58,14 @@ pub(crate) async fn input(
     snapshot: &dyn Snapshot,
     keys: &Keys,
 ) -> Result<Option<String>, StoreFault> {
-    let batch = match snapshot.get(&keys.start()).await? {
-        Some(start) => Some(start.bytes),
-        None => {
-            let first = snapshot.scan(&keys.history(), 1, Direction::Forward).await?;
-            first.entries.into_iter().next().map(|entry| entry.value.bytes)
-        }
+    let stored = match snapshot.get(&keys.start()).await? {
+        Some(start) => Some(start),
+        // By its key, since a scan would read a block of every run of the index.
+        None => snapshot.get(&keys.batch(0)).await?,
     };
 
-    let batch = batch.map(Batch::decode_record).transpose()?.unwrap_or_default();
+    let batch = stored.map(|value| Batch::decode_record(value.bytes)).transpose()?;
+    let batch = batch.unwrap_or_default();
     let events = batch.events.into_iter().filter_map(|event| HistoryEvent::decode(event).ok());
     Ok(events.into_iter().find_map(|event| match event.event_type {
         Some(EventType::ExecutionStarted(started)) => started.input,
