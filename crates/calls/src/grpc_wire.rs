@@ -1,6 +1,6 @@
 //! What gRPC adds to HTTP/2: status codes, timeouts and the framing of messages.
 
-use crate::{Body, body, header_value::header_value};
+use crate::{Body, RareHeaders, body, header_value::header_value};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -110,11 +110,19 @@ pub fn parse_timeout(value: &HeaderValue) -> Option<Duration> {
     }
 }
 
-/// Whether the content type is gRPC.
+/// Whether the content type is gRPC or gRPC-Web.
 #[must_use]
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Whether it is gRPC, and not gRPC-Web, which is plain HTTP to browsers and proxies.
+#[inline]
+#[must_use]
+pub fn is_native_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get_rare(&CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"))
 }
 
 /// Writes `grpc-timeout` in the finest unit that eight digits hold, rounded down.

@@ -9,7 +9,7 @@ use crate::{
     table::{Site, Table},
 };
 use http::{HeaderMap, Method, Uri};
-use outrigger_calls::CanonicalPath;
+use outrigger_calls::{CanonicalPath, grpc::is_native_grpc};
 use outrigger_resources::gateway::{PathMatch, TcpBackend, ValueMatch};
 use serde::Serialize;
 use std::{cmp::Reverse, net::SocketAddr};
@@ -272,9 +272,7 @@ impl Table {
             (Some(site), Ok(path)) => (site, path),
         };
 
-        let is_grpc = headers
-            .get(http::header::CONTENT_TYPE)
-            .is_some_and(|media_type| media_type.as_bytes().starts_with(b"application/grpc"));
+        let is_grpc = is_native_grpc(&headers);
         let asked = RequestView {
             method,
             host: &host,

@@ -23,7 +23,8 @@ use super::{
     proxy_route::ProxyError,
 };
 use crate::{
-    Body, BoxError, CallError, Phase, RareHeaders, Timeouts, marks, never_index_changing_values,
+    Body, BoxError, CallError, Phase, RareHeaders, Timeouts, hpack::never_index_changing_values,
+    marks,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,

@@ -6,7 +6,8 @@
 
 pub use crate::grpc_error::{code, refused};
 pub use crate::grpc_wire::{
-    Code, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, format_timeout, is_grpc, parse_timeout, refusal,
+    Code, GRPC_MESSAGE, GRPC_STATUS, GRPC_TIMEOUT, format_timeout, is_grpc, is_native_grpc,
+    parse_timeout, refusal,
 };
 
 use super::{Invocation, Invoker};

@@ -28,6 +28,7 @@ pub use wire::AppDescription;
 use crate::{
     CallError, Caller, Timeouts,
     call_info::CallInfo,
+    hpack::never_indexed,
     http_client::{Outgoing, RetryMemory, TUNNEL_CONFIRM},
 };
 use http::HeaderValue;
@@ -154,7 +155,7 @@ impl PeerApp {
         headers.insert(CALLEE, self.callee.clone());
         stamp(headers, world);
         if let Some(due) = timeouts.due() {
-            headers.insert(DUE, HeaderValue::from(whole_millis(due.remaining(world.mono()))));
+            headers.insert(DUE, never_indexed(whole_millis(due.remaining(world.mono()))));
         }
 
         let Some(CallInfo { caller, operation, is_describe }) = info.as_deref() else { return };

@@ -4,6 +4,7 @@ use crate::{
     AppProtocol, Body, CallError, RETRY, body, grpc_error,
     grpc_wire::Code,
     header_value::header_value,
+    hpack::never_indexed,
     marks::{RATE_LIMIT, RATE_LIMIT_POLICY},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
@@ -67,7 +68,7 @@ pub(crate) fn read(
 /// Stamps a message with the hybrid logical clock, so that the peer's later events are ordered after it.
 pub(crate) fn stamp(headers: &mut HeaderMap, world: &dyn World) {
     let now = logical::stamp(world, world.wall());
-    headers.insert(STAMP, HeaderValue::from(now.to_bits()));
+    headers.insert(STAMP, never_indexed(now.to_bits()));
 }
 
 /// Advances the hybrid logical clock past the peer's stamp.

@@ -13,6 +13,7 @@ use outrigger_kernel::World;
 use outrigger_sim::SimWorld;
 use std::{convert::Infallible, sync::Arc};
 use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     sync::{Notify, Semaphore, mpsc},
 };
@@ -47,6 +48,37 @@ async fn many_calls_share_connections() {
     });
     soon(&world, futures_util::future::join_all(calls)).await;
     assert_eq!(server.accepted(), 2, "the one with the widest windows takes 32");
+}
+
+#[tokio::test]
+async fn a_trace_id_does_not_enter_the_header_table() {
+    const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    /// RFC 7541, 6.2.3: the kind of field, and then the length and the Huffman code of `traceparent`.
+    const NEVER_INDEXED: [u8; 10] = [0x10, 0x88, 0x4d, 0x83, 0x21, 0x6b, 0x1d, 0x85, 0xa9, 0x3f];
+
+    let world = SimWorld::new(1);
+    let (report, mut reports) = mpsc::unbounded_channel();
+    let server = Server::raw(&world, move |mut socket, _| {
+        let report = report.clone();
+        async move {
+            socket.write_all(&EMPTY_SETTINGS).await.unwrap();
+            let mut received = Vec::new();
+            while socket.read_buf(&mut received).await.unwrap() > 0 {
+                let field =
+                    received.array_windows::<10>().find(|field| field[1..] == NEVER_INDEXED[1..]);
+                if let Some(field) = field {
+                    return report.send(*field).unwrap();
+                }
+            }
+        }
+    })
+    .await;
+
+    let mut request = get("/");
+    request.headers_mut().insert("traceparent", HeaderValue::from_static("00-1"));
+    // The server closes the connection once it has seen the field.
+    drop(send(&world, &server.channel(&world, H2c), request).await);
+    assert_eq!(reports.try_recv(), Ok(NEVER_INDEXED));
 }
 
 #[tokio::test]

@@ -192,6 +192,8 @@ fn serve_runtime<F: Future<Output = Response<Body>> + Send + 'static>(
     // A stream whose reader is stopped must not use up the window of the others.
     builder.max_concurrent_streams(STREAMS_MAX).initial_connection_window_size(1 << 30);
     builder
+        // No runtime reads it, and the dates would fill the connection's header table.
+        .auto_date_header(false)
         .timer(TokioTimer::new())
         .keep_alive_interval(HOST_PING.0)
         .keep_alive_timeout(HOST_PING.1);

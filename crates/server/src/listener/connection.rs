@@ -103,7 +103,7 @@ pub(super) fn builder(world: &Arc<dyn World>, limits: Limits) -> Builder {
     builder
         .http2()
         .timer(TokioTimer::new())
-        // `service` does this.
+        // `Http2Dates` adds the date instead, which keeps it out of the header table.
         .auto_date_header(false)
         .max_concurrent_streams(limits.streams)
         .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))

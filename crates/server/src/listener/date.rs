@@ -1,7 +1,7 @@
 //! The header `Date` of responses, which is formatted once a second.
 
 use http::{HeaderMap, HeaderValue, header::DATE};
-use outrigger_calls::{grpc::is_grpc, never_index_changing_values};
+use outrigger_calls::{grpc::is_native_grpc, header_value, never_index_changing_values};
 use outrigger_kernel::{Mono, World};
 use parking_lot::Mutex;
 use std::{
@@ -36,7 +36,7 @@ impl Date {
 
     fn value(&mut self, world: &dyn World) -> HeaderValue {
         let date = self.line(world)[NAME.len()..].trim_end();
-        HeaderValue::from_str(date).expect("a date is ASCII")
+        header_value(date).expect("a date is ASCII")
     }
 }
 
@@ -53,7 +53,7 @@ impl Http2Dates {
 
     /// Completes the `headers` of a response. Those of gRPC get no date, as with grpc-go, since its clients would show it as metadata.
     pub(super) fn complete(&self, headers: &mut HeaderMap) {
-        if !is_grpc(headers) {
+        if !is_native_grpc(headers) {
             headers.entry(DATE).or_insert_with(|| self.date.lock().value(&*self.world));
         }
         never_index_changing_values(headers);
@@ -109,11 +109,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_response_has_the_current_date() {
+    async fn a_response_has_the_current_date_even_if_it_is_grpc_web() {
         let world = SimWorld::new(1);
         let begun = UNIX_EPOCH + Duration::from_millis(world.wall().0);
         let expected = [begun, begun + PAUSE].map(|at| httpdate::fmt_http_date(at).parse().ok());
-        assert_eq!(dates(world, CONTENT_TYPE, "text/plain").await, expected);
+        assert_eq!(dates(world, CONTENT_TYPE, "application/grpc-web+proto").await, expected);
     }
 
     #[tokio::test(start_paused = true)]

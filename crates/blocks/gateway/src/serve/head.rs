@@ -1,7 +1,7 @@
 //! What the head of a request says about its host and its protocol.
 
 use crate::refusal::Refusal;
-use http::{HeaderMap, HeaderValue, Method, header, request::Parts, uri::Authority};
+use http::{HeaderValue, Method, header, request::Parts, uri::Authority};
 use outrigger_calls::header_value;
 use outrigger_server::{RareHeaders, Upgrading};
 use std::borrow::Cow;
@@ -51,12 +51,6 @@ pub(super) fn host_name(authority: &Authority) -> Cow<'_, str> {
     } else {
         host.into()
     }
-}
-
-/// Whether it is native gRPC. gRPC-Web is plain HTTP to the gateway.
-pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get_rare(&header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    kind.strip_prefix(b"application/grpc").is_some_and(|rest| !rest.starts_with(b"-web"))
 }
 
 /// The connection of a request that asks for a WebSocket. Other upgrades are ignored.

@@ -23,7 +23,8 @@ use crate::{
 use admission::Admission;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header, request::Parts};
 use outrigger_calls::{
-    Body, CanonicalPath, body, header_value, marks, remove_headers, strip_hop_by_hop,
+    Body, CanonicalPath, body, grpc::is_native_grpc, header_value, marks, remove_headers,
+    strip_hop_by_hop,
 };
 use outrigger_resilience::sticky_key;
 use outrigger_server::{
@@ -63,7 +64,7 @@ pub(crate) async fn answer(
     let arrived = host.world.mono();
     let (mut head, mut body) = request.into_parts();
     let sampling = Sampling { overrules_callers: true, ..host.settings.sampling_rate.get() };
-    let is_grpc = head::is_grpc(&head.headers);
+    let is_grpc = is_native_grpc(&head.headers);
     let trace = Trace::from_headers(&*host.world, &head.headers, sampling);
     let started = Started::of_span(&*host.world, &trace, arrived);
     let sender = Sender { address: client.address, is_secure: false, is_proxied: false };

@@ -8,7 +8,7 @@ use super::{
     search::{Found, Search},
 };
 use crate::{Change, Concurrency, Consistency};
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 use outrigger_events::envelope::is_content_type;
 use outrigger_kernel::Deadline;
 use outrigger_proto::{
@@ -188,7 +188,10 @@ fn respond<T>(store: &StateStore<'_>, message: T) -> Response<T> {
     if let Some(revision) = store.revision() {
         // A name that is given as text would be checked at run time.
         let name = const { HeaderName::from_static(names::REVISION) };
-        response.metadata_mut().as_mut().insert(name, revision.into());
+        let mut value = HeaderValue::from(revision);
+        // It changes with every write, and would fill the connection's header table.
+        value.set_sensitive(true);
+        response.metadata_mut().as_mut().insert(name, value);
     }
     if let Some(saga) = store.pending.seen.get().and_then(|saga| saga.parse().ok()) {
         response.metadata_mut().insert(names::PENDING, saga);

@@ -6,8 +6,8 @@ use crate::{
     api::{ConfigurationComponent, apply_fault, codes, get_fault},
     flags::{FlagError, Flags, Target},
 };
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
-use outrigger_calls::{Body, ResponseHook};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
+use outrigger_calls::{Body, ResponseHook, grpc::is_grpc};
 use outrigger_kernel::World;
 use outrigger_server::{
     Components, Host,
@@ -37,8 +37,7 @@ pub(crate) fn response_hook(host: Weak<Host>) -> ResponseHook {
         let named = answer.headers().get_all(&FLAGS_HEADER).iter().cloned();
         let named: Vec<HeaderValue> = named.collect();
         answer.headers_mut().remove(&FLAGS_HEADER);
-        let content = answer.headers().get(header::CONTENT_TYPE);
-        if content.is_some_and(|content| content.as_bytes().starts_with(b"application/grpc")) {
+        if is_grpc(answer.headers()) {
             return;
         }
         let Some(Ok(store)) = host.upgrade().map(|host| find(&host)) else { return };
