@@ -7,14 +7,16 @@ use std::{ffi::c_long, process::ExitCode};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How long mimalloc keeps unused memory from the system, before its own factor of four. With its default of a second, the peak
-/// during a burst of writes is a sixth higher.
+/// mimalloc returns unused memory to the system at four times this interval. With its default of a second, the peak during a burst of
+/// writes is a sixth higher.
 const PURGE_DELAY_MS: c_long = 10;
 
 // Here and not in the library, so that a new commit has only this file compiled again.
 const COMMIT: Option<&str> = outrigger_commit::commit!();
 
 fn main() -> ExitCode {
-    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    }
     outrigger::cli::main_with_commit(std::env::args_os().collect(), COMMIT)
 }
