@@ -44,7 +44,7 @@ mod workflow_app;
 use anyhow::{Context, Result, bail};
 use report::Figure;
 
-// The same allocator as the binary.
+// The same allocator as the binary, with its default settings.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

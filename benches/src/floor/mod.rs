@@ -1,6 +1,6 @@
 //! A gRPC server that does only what the clients of two benchmarks need: it stores nothing, checks nothing and measures nothing.
 //!
-//! Its rate is the most that a runtime on the same gRPC library could reach with those clients, on the same cores.
+//! Its rate shows how much of the machine those clients and gRPC itself take. It is a plain server of `tonic`, so a tuned one may be a little faster.
 
 mod stream;
 mod workflows;
@@ -29,7 +29,9 @@ pub(crate) async fn listen(port: u16) -> Result<()> {
         stream.set_nodelay(true)?;
         let hub = Arc::clone(&hub);
         let service = service_fn(move |request| answer(Arc::clone(&hub), request));
-        let builder = http2::Builder::new(TokioExecutor::new());
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        // The runtime sends none with gRPC either.
+        builder.auto_date_header(false);
         tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
     }
 }

@@ -1,6 +1,7 @@
-//! Workflows in memory, for one worker. They can run activities, one after the other, and nothing else.
+//! Workflows in memory, for one worker. A workflow may only call activities, one after the other.
 //!
-//! As the runtime does, it sends only the part of a history that the worker has not cached.
+//! As the runtime does, it sends only the part of a history that the worker has not cached. It leaves out the optional fields, such as
+//! completion tokens, which spares the SDK a little work.
 
 use super::Responses;
 use futures_util::StreamExt;

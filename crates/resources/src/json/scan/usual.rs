@@ -101,7 +101,7 @@ fn end_of_string(json: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
-/// Without a branch for each byte, the compiler uses vector instructions.
+/// Whether all bytes stand for themselves in a string. Without a branch for each, the compiler uses vector instructions.
 #[inline]
 fn is_plain(block: &[u8; BLOCK_BYTES]) -> bool {
     let is_special = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
