@@ -57,7 +57,7 @@ async fn a_trace_id_does_not_enter_the_header_table() {
     const NEVER_INDEXED: [u8; 10] = [0x10, 0x88, 0x4d, 0x83, 0x21, 0x6b, 0x1d, 0x85, 0xa9, 0x3f];
 
     let world = SimWorld::new(1);
-    let (report, mut reports) = mpsc::unbounded_channel();
+    let (report, mut reports) = mpsc::channel(1);
     let server = Server::raw(&world, move |mut socket, _| {
         let report = report.clone();
         async move {
@@ -67,7 +67,7 @@ async fn a_trace_id_does_not_enter_the_header_table() {
                 let field =
                     received.array_windows::<10>().find(|field| field[1..] == NEVER_INDEXED[1..]);
                 if let Some(field) = field {
-                    return report.send(*field).unwrap();
+                    return report.try_send(*field).unwrap();
                 }
             }
         }
