@@ -18,7 +18,8 @@ use std::{
 };
 
 /// Arguments of `outrigger-benches`. Code that none of them runs is optimised for size.
-const TRAINING: [&[&str]; 3] = [&["builds"], &["reads", "hosts", "drain"], &["flow", "64", "5"]];
+const TRAINING: [&[&str]; 3] =
+    [&["builds"], &["reads", "hosts", "drain", "gateway"], &["flow", "64", "5"]];
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let (companion, binary) = match arguments {
@@ -36,6 +37,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn optimised() -> Result<PathBuf> {
     let profdata = tools::llvm_profdata()?;
     tools::debian(if shell::exists("nginx") { &[] } else { &["nginx"] })?;
+    tools::traefik()?;
     step("benchmarks", || shell::run(&mut bench::build()))?;
 
     let counts = shell::target()?.join("profile-counts");
