@@ -53,6 +53,7 @@ mod sharing;
 mod sites;
 mod sockets;
 mod storage;
+mod streaming_subscriptions;
 mod streams;
 mod testkit;
 mod topic_limits;

@@ -84,7 +84,7 @@ pub(super) const ALL: &[Subject] = &[
     },
     Subject {
         name: "events",
-        it: "delivery history payloads",
+        it: "delivery history payloads streaming_subscriptions",
         connectors: "delivery::from_an_embedded_topic pubsub::conformance_table redis_streams outbox",
         pages: "concepts/events concepts/dead-letters concepts/claim-check",
         ..NONE

@@ -125,8 +125,10 @@ async fn subscribe(
     tracing::info!(app_id = &*host.app_id, pubsub, "the app has opened a stream of events");
 
     let by_app = Arc::<EndedByApp>::default();
+    let ended = Arc::clone(&by_app);
     let listening =
-        x.stop.clone().run_until_cancelled_owned(listen(incoming, verdicts, Arc::clone(&by_app)));
+        async move { verdicts.while_sending(listen(incoming, &verdicts, &ended)).await };
+    let listening = x.stop.clone().run_until_cancelled_owned(listening);
     let listening = Box::pin(async { listening.await.unwrap_or_default() });
     let _task = host.world.spawn("event stream", listening);
     let host = Arc::clone(host);
@@ -204,11 +206,11 @@ fn refused(pubsub: &str, why: &StreamRefused) -> Fault {
     Fault::new(entry, why.to_string()).about("pubsub", pubsub, true)
 }
 
-/// Receives the app's verdicts until it disconnects. Dropping `verdicts` ends the subscription.
+/// Receives the app's verdicts until it disconnects.
 async fn listen(
     mut incoming: Streaming<pb::SubscribeTopicEventsRequestAlpha1>,
-    verdicts: Verdicts,
-    ended: Arc<EndedByApp>,
+    verdicts: &Verdicts,
+    ended: &EndedByApp,
 ) {
     loop {
         let Ok(Some(message)) = incoming.message().await else {

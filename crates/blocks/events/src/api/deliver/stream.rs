@@ -50,7 +50,7 @@ pub(crate) struct StreamOpening {
     pub(crate) dead_letter_topic: Option<String>,
 }
 
-/// Opens a stream. Dropping either of its directions ends it.
+/// Opens a stream. Dropping its [`Verdicts`] ends it.
 pub(super) async fn begin_stream(
     streams: &Arc<StreamingSubscriptions>,
     target: &DeliveryTarget,

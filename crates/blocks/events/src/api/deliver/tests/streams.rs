@@ -93,9 +93,10 @@ async fn events_of_an_ended_stream_are_redelivered_uncounted() {
     for half in 0..4 {
         let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
         assert_eq!(next(&fixture, &mut events).await.id, "1");
-        // Dropping either half ends the stream.
+        // Either half may go first.
         if half % 2 == 0 {
             drop(events);
+            fixture.soon(judge.while_sending(std::future::pending())).await;
             drop(judge);
         } else {
             drop(judge);
@@ -106,6 +107,27 @@ async fn events_of_an_ended_stream_are_redelivered_uncounted() {
     let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
     assert_eq!(next(&fixture, &mut events).await.id, "1");
     assert!(judge.settle("1", 0));
+}
+
+#[tokio::test]
+async fn verdicts_that_have_arrived_count_although_the_sending_side_ends_first() {
+    let fixture = Fixture::new();
+    let subscriptions = Subscriptions::new(fixture.target(None));
+    fixture.publish("orders", ["handled", "open"].map(|id| event(id, "x"))).await;
+    let (mut events, judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "handled");
+    assert_eq!(next(&fixture, &mut events).await.id, "open");
+
+    drop(events);
+    let reading = async {
+        assert!(judge.settle("handled", 0));
+        std::future::pending::<()>().await;
+    };
+    fixture.soon(judge.while_sending(reading)).await;
+    drop(judge);
+
+    let (mut events, _judge) = open(&fixture, &subscriptions, opening("orders")).await;
+    assert_eq!(next(&fixture, &mut events).await.id, "open");
 }
 
 #[tokio::test]
