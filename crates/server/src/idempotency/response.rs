@@ -10,7 +10,10 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, BodyStream, StreamBody};
-use outrigger_calls::{body, grpc::GRPC_STATUS};
+use outrigger_calls::{
+    body,
+    grpc::{GRPC_STATUS, is_grpc},
+};
 use outrigger_keyspace::Record;
 use outrigger_work::idempotency::Ending;
 
@@ -106,7 +109,6 @@ pub(super) async fn keep(
     }
 
     let content = content.freeze();
-    let is_grpc = content_type.starts_with(b"application/grpc");
     let stored = StoredResponse {
         status: head.status.as_u16().into(),
         headers: encode_headers(&head.headers),
@@ -116,7 +118,7 @@ pub(super) async fn keep(
         session: owner.session_hash.clone(),
     };
 
-    let ending = if is_grpc && error.is_some() {
+    let ending = if is_grpc(&head.headers) && error.is_some() {
         // The status of gRPC comes last, so it is unknown.
         Ending::Interrupted
     } else if is_final(status_in(&trailers, status), stores_server_errors) {
