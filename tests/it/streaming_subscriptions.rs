@@ -103,11 +103,12 @@ fn acknowledgements_count_when_the_stream_ends_right_behind_them() -> Result<()>
             post(&node, &path, &json!(1))?;
         }
         let (mut connection, _) = read_until(&node, topic, "unanswered")?;
+        let disconnects = ending.is_empty();
         let last_write = [acknowledgement("handled-1"), acknowledgement("handled-2"), ending];
         connection.write_all(&last_write.concat())?;
-        connection.shutdown(Shutdown::Write)?;
-        // The runtime may end the connection with a reset.
-        drop(connection.read_to_end(&mut Vec::new()));
+        if disconnects {
+            connection.shutdown(Shutdown::Write)?;
+        }
 
         // Events come again in the order of their topic.
         let (_connection, again) = read_until(&node, topic, "unanswered")?;

@@ -40,7 +40,7 @@ pub(crate) use fate::{CRASHES_MAX, History, Retry};
 pub(crate) use handle::SETTLING_MAX;
 pub use handle::SubscriptionHandle;
 pub(crate) use outcome::Outcome;
-pub(crate) use runner::{Runner, outcome_of};
+pub(crate) use runner::{Runner, outcome_of, take_ended};
 pub(crate) use source::{Source, SourceMessage, Undeliverable};
 pub(crate) use subscriber::Subscriber;
 

@@ -54,6 +54,8 @@ pub(crate) struct Runner {
     ordered: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
     /// How many were added since they were last polled.
     unpolled: usize,
+    /// Those of them that have ended, and have yet to be reported.
+    ended: Vec<(u64, Outcome)>,
 }
 
 enum Handle {
@@ -70,6 +72,7 @@ impl Runner {
             handles: Numbered::new(),
             ordered: FuturesUnordered::new(),
             unpolled: 0,
+            ended: Vec::new(),
         }
     }
 
@@ -131,15 +134,20 @@ impl Runner {
 
     fn poll_ordered(&mut self, context: &mut Context<'_>) -> Vec<(u64, Outcome)> {
         self.unpolled = 0;
-        let mut ended = Vec::new();
+        let mut ended = std::mem::take(&mut self.ended);
         while let Poll::Ready(Some(delivery)) = self.ordered.poll_next_unpin(context) {
             ended.push(delivery);
         }
         ended
     }
 
-    /// Cancels deliveries. Each still reports its end.
+    /// Cancels deliveries. Each still reports its end: an ordered one with its verdicts, if those have come.
     pub(crate) fn cancel(&mut self, numbers: Vec<u64>) {
+        self.ended.extend(take_ended(&mut self.ordered));
+        self.abort(numbers);
+    }
+
+    fn abort(&mut self, numbers: Vec<u64>) {
         for number in numbers {
             match self.handles.insert(number, Handle::Cancelled) {
                 Some(Handle::Task(task)) => task.abort(),
@@ -162,8 +170,15 @@ impl Runner {
 
 impl Drop for Runner {
     fn drop(&mut self) {
-        self.cancel(self.handles.iter().map(|(number, _)| number).collect());
+        self.abort(self.handles.iter().map(|(number, _)| number).collect());
     }
+}
+
+/// Takes the `deliveries` that can end without waiting, so that cancelling the others loses no verdict. An app may end its stream
+/// right after its last ones.
+pub(crate) fn take_ended<F: Future>(deliveries: &mut FuturesUnordered<F>) -> Vec<F::Output> {
+    // Beyond the task's budget, Tokio would make them wait.
+    std::iter::from_fn(|| coop::unconstrained(deliveries.next()).now_or_never().flatten()).collect()
 }
 
 /// Spawns the task of delivery number `delivery`. It sends exactly one [`Command::Ended`], even if it is aborted before
@@ -223,5 +238,65 @@ impl Drop for EndGuard {
         let outcome = std::mem::replace(&mut self.outcome, Outcome::Cancelled);
         // If the dispatcher has ended, its messages are redelivered anyway.
         drop(self.commands.send(Command::Ended { delivery: self.delivery, outcome }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NEVER, Outcome, Runner, Started, Subscriber};
+    use crate::{
+        consumer::{Consumer, Delivery, StartOrder, Verdict},
+        delivery::commands,
+        subscription::SubscribeOptions,
+    };
+    use outrigger_kernel::BoxFuture;
+    use outrigger_sim::SimWorld;
+    use std::{sync::Arc, time::Duration};
+    use tokio::sync::Semaphore;
+
+    /// Acknowledges one delivery for each permit.
+    struct Gated(Semaphore);
+
+    impl Consumer for Gated {
+        fn deliver(&self, _: Vec<Delivery>) -> BoxFuture<'_, Vec<Verdict>> {
+            Box::pin(async {
+                self.0.acquire().await.unwrap().forget();
+                vec![Verdict::Ack]
+            })
+        }
+
+        fn start_order(&self) -> Option<&StartOrder> {
+            Some(&StartOrder(()))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn cancelling_keeps_the_verdicts_that_have_come() {
+        // More than the budget of a task.
+        const ACKNOWLEDGED: usize = 300;
+        let numbers = 0..=ACKNOWLEDGED as u64;
+        let consumer = Arc::new(Gated(Semaphore::new(0)));
+        let options = SubscribeOptions::new("t", "g");
+        let subscriber = Subscriber::new("b", options, consumer.clone(), None, Duration::MAX);
+        let (commands, _inbox) = commands();
+        let mut runner = Runner::new(SimWorld::new(1), commands);
+        for number in numbers.clone() {
+            runner.run(Started {
+                number,
+                subscriber: Arc::clone(&subscriber),
+                consumer: consumer.clone(),
+                batch: Vec::new(),
+                deadline: NEVER,
+            });
+        }
+        assert!(runner.end_turn().await.is_empty());
+
+        consumer.0.add_permits(ACKNOWLEDGED);
+        runner.cancel(numbers.collect());
+        let outcomes = runner.ordered_outcomes().await;
+        let (last, others) = outcomes.split_last().unwrap();
+        assert_eq!(others.len(), ACKNOWLEDGED);
+        assert!(others.iter().all(|(_, outcome)| matches!(outcome, Outcome::Verdicts(_))));
+        assert!(matches!(last, (_, Outcome::Cancelled)));
     }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     consumer::Survivor,
-    delivery::{Command, Subscriber, SubscriptionHandle, commands},
+    delivery::{Command, Subscriber, SubscriptionHandle, commands, take_ended},
     groups::claim::ForeignClaim,
     peers::{Connection, PAUSE_MAX, Peers, TICK, until_lost},
     subscription::Left,
@@ -117,8 +117,14 @@ async fn serve(
                     Some(Frame::Leave(true))
                 }
                 Command::TakeBack { .. } => {
+                    let ended = take_ended(&mut deliveries);
                     // Before the dispatcher hands them to another consumer.
                     deliveries.clear();
+                    for verdicts in ended {
+                        if frames.feed(Frame::Verdicts(verdicts)).await.is_err() {
+                            return;
+                        }
+                    }
                     Some(Frame::TakeBack(true))
                 }
                 // These are for a dispatcher.

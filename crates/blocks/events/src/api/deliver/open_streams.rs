@@ -37,9 +37,6 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// Most streams of one app.
 const STREAMS_MAX: usize = 1_000;
-/// The grace period of a subscription whose app has ended all its streams. Their deliveries end at once, but a busy dispatcher may not
-/// have seen their last verdicts yet, and would lose those by cancelling the deliveries.
-const LAST_VERDICTS_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a stream was not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -374,6 +371,6 @@ pub(super) async fn until_ended(
     tokio::select! {
         // The sender is in `topic`.
         stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),
-        () = unused => LAST_VERDICTS_GRACE,
+        () = unused => Duration::ZERO,
     }
 }
