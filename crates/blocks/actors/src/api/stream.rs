@@ -129,7 +129,7 @@ impl StreamApp {
         }
 
         // Before it is sent, so that even an immediate answer finds its caller.
-        let (sender, answer) = oneshot::channel();
+        let (sender, mut answer) = oneshot::channel();
         self.awaiting.lock().insert(id.clone(), sender);
         let _guard = RequestGuard { app: self, id };
 
@@ -137,7 +137,9 @@ impl StreamApp {
         let Some(Ok(())) = self.ended.run_until_cancelled(self.outgoing.send(message)).await else {
             return Err(Cause::Moved.because("the app's stream has ended"));
         };
-        let Some(Ok(answer)) = self.ended.run_until_cancelled(answer).await else {
+        let answered = self.ended.run_until_cancelled(&mut answer).await;
+        // The answer may have come just before the end.
+        let Some(answer) = answered.map_or_else(|| answer.try_recv().ok(), Result::ok) else {
             return Err(Cause::Unanswered.because("the app's stream has ended before its answer"));
         };
         reply_of(host, request, answer)
