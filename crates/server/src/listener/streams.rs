@@ -2,8 +2,8 @@
 //!
 //! All streams of a connection share one lock and one socket. In tasks of their own they contend for that lock, and every response
 //! is a write of its own. So light requests that arrive together are polled by the connection's task, which then sends their
-//! responses in one write. So is a stream that only relays messages, which spares each of them a task on its way. All others get a
-//! task: they may calculate, read from the disk, or block on a lone commit.
+//! responses in one write. A stream that only relays messages always runs there, which saves a switch of tasks for each batch.
+//! All others get a task: they may calculate, read from the disk, or block on a lone commit.
 
 use super::unread_response::with_unread_timeout;
 use crate::host::grpc::Placement;

@@ -85,7 +85,8 @@ impl Rpc {
         Self { placement: Placement::Light, ..self }
     }
 
-    /// Marks a streaming method that only sends what other tasks have prepared: it runs in the task of its connection.
+    /// Marks a streaming method that only sends what other tasks have prepared. Its handler and its response run in the task
+    /// of its connection.
     pub const fn relaying(self) -> Self {
         Self { placement: Placement::Connection, ..self }
     }
