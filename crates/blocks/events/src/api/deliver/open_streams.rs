@@ -37,6 +37,9 @@ use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// Most streams of one app.
 const STREAMS_MAX: usize = 1_000;
+/// The grace period of a subscription whose app has ended all its streams. A delivery that runs as a task, as one with a claim check
+/// does, needs a moment to take a verdict that came just before the end.
+const LAST_VERDICTS_GRACE: Duration = Duration::from_secs(1);
 
 /// Why a stream was not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -371,6 +374,6 @@ pub(super) async fn until_ended(
     tokio::select! {
         // The sender is in `topic`.
         stopped = stop.wait_for(Option::is_some) => stopped.ok().and_then(|grace| *grace).unwrap_or_default(),
-        () = unused => Duration::ZERO,
+        () = unused => LAST_VERDICTS_GRACE,
     }
 }
