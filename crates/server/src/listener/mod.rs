@@ -171,8 +171,8 @@ pub fn serve_grpc(
             // The connection keeps it, and its calls do not.
             let _open = &open;
             let method = router.method(request.uri().path());
-            if let Some((_, rpc)) = method {
-                streams::place_next(rpc.placement);
+            if method.is_some_and(|(_, rpc)| rpc.is_light) {
+                streams::mark_light();
             }
             Arc::clone(&router).answer(method, request)
         };

@@ -2,11 +2,9 @@
 //!
 //! All streams of a connection share one lock and one socket. In tasks of their own they contend for that lock, and every response
 //! is a write of its own. So light requests that arrive together are polled by the connection's task, which then sends their
-//! responses in one write. A stream that only relays messages always runs there, which saves a switch of tasks for each batch.
-//! All others get a task: they may calculate, read from the disk, or block on a lone commit.
+//! responses in one write. All others get a task: they may calculate, read from the disk, or block on a lone commit.
 
 use super::unread_response::with_unread_timeout;
-use crate::host::grpc::Placement;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use outrigger_kernel::{BoxFuture, World, multiplexed};
 use std::{
@@ -30,14 +28,12 @@ tokio::task_local! {
 struct NewStreams {
     /// The light streams that the connection has accepted in this poll.
     light: Vec<Stream>,
-    /// Those that stay in its task even if they are alone.
-    relays: Vec<Stream>,
-    next: Placement,
+    is_next_light: bool,
 }
 
-/// Says where the request that is being accepted runs. hyper calls the service with a request, and then the executor with its stream.
-pub(super) fn place_next(placement: Placement) {
-    let _is_inside = NEW_STREAMS.try_with(|accepted| accepted.borrow_mut().next = placement);
+/// Marks the request that is being accepted as light. hyper calls the service with a request, and then the executor with its stream.
+pub(super) fn mark_light() {
+    let _is_inside = NEW_STREAMS.try_with(|accepted| accepted.borrow_mut().is_next_light = true);
 }
 
 /// Runs the future that hyper makes for each stream.
@@ -56,11 +52,9 @@ where
         let stream = with_unread_timeout(Arc::clone(&self.world), self.unread, Box::pin(stream));
         let mut stream: Option<Stream> = Some(Box::pin(stream));
         let _is_inside = NEW_STREAMS.try_with(|accepted| {
-            let NewStreams { light, relays, next } = &mut *accepted.borrow_mut();
-            match std::mem::take(next) {
-                Placement::Own => {}
-                Placement::Light => light.extend(stream.take()),
-                Placement::Connection => relays.extend(stream.take()),
+            let NewStreams { light, is_next_light } = &mut *accepted.borrow_mut();
+            if std::mem::take(is_next_light) {
+                light.extend(stream.take());
             }
         });
         if let Some(stream) = stream {
@@ -93,18 +87,15 @@ impl<'a> Streams<'a> {
             multiplexed(|| while let Poll::Ready(Some(_)) = self.running.poll_next_unpin(cx) {});
         }
 
-        let (polled, accepted) = NEW_STREAMS
-            .sync_scope(RefCell::default(), || (connection(cx), NEW_STREAMS.with(RefCell::take)));
-        let NewStreams { mut light, relays, .. } = accepted;
-        if light.len() == 1
-            && let Some(lone) = light.pop()
-        {
-            drop(self.world.spawn(TASK, lone));
-        }
-        if !light.is_empty() || !relays.is_empty() {
-            let staying = light.into_iter().chain(relays);
-            self.running.extend(staying.map(|stream| AssertUnwindSafe(stream).catch_unwind()));
+        let (polled, mut accepted) = NEW_STREAMS.sync_scope(RefCell::default(), || {
+            (connection(cx), NEW_STREAMS.with(RefCell::take).light)
+        });
+        if accepted.len() > 1 {
+            self.running
+                .extend(accepted.into_iter().map(|stream| AssertUnwindSafe(stream).catch_unwind()));
             cx.waker().wake_by_ref();
+        } else if let Some(stream) = accepted.pop() {
+            drop(self.world.spawn(TASK, stream));
         }
         polled
     }
@@ -112,31 +103,29 @@ impl<'a> Streams<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        Placement::{self, Connection, Light, Own},
-        StreamExecutor, Streams, place_next,
-    };
+    use super::{StreamExecutor, Streams, mark_light};
     use hyper::rt::Executor;
     use outrigger_kernel::is_multiplexed;
     use outrigger_sim::SimWorld;
     use std::{future::poll_fn, task::Poll, time::Duration};
     use tokio::sync::mpsc;
 
-    /// Accepts streams with these `placements` at once, of which the first `panics` panic. Returns how many of those that
-    /// finish were multiplexed.
-    async fn accept(placements: &[Placement], panics: usize) -> usize {
-        let count = placements.len();
+    /// Accepts `count` streams at once, of which the first `light` are light and the first `panics` panic. Returns how
+    /// many of those that finish were multiplexed.
+    async fn accept(count: usize, light: usize, panics: usize) -> usize {
         let world = SimWorld::new(1);
         let executor = StreamExecutor { world: world.clone(), unread: Duration::from_secs(1) };
         let (sender, mut seen) = mpsc::channel(count);
         let mut streams = Streams::new(&*world);
-        let mut new = placements.iter().enumerate();
+        let mut new = 0..count;
         let mut all = Vec::new();
         poll_fn(|cx| {
             streams.poll(cx, |cx| {
-                for (number, placement) in &mut new {
+                for number in &mut new {
                     let sender = sender.clone();
-                    place_next(*placement);
+                    if number < light {
+                        mark_light();
+                    }
                     executor.execute(async move {
                         assert!(number >= panics, "a handler with a bug");
                         sender.send(is_multiplexed()).await.unwrap();
@@ -155,20 +144,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_light_streams_that_arrive_together_share_the_task() {
-        assert_eq!(accept(&[Light], 0).await, 0);
-        assert_eq!(accept(&[Light, Own, Own], 0).await, 0);
-        assert_eq!(accept(&[Light, Light, Own].repeat(150), 0).await, 300);
+        assert_eq!(accept(1, 1, 0).await, 0);
+        assert_eq!(accept(5, 1, 0).await, 0);
+        assert_eq!(accept(310, 300, 0).await, 300);
         assert!(!is_multiplexed());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_relay_shares_the_task_even_alone() {
-        assert_eq!(accept(&[Connection], 0).await, 1);
-        assert_eq!(accept(&[Light, Connection, Own], 0).await, 1);
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_panic_ends_only_its_stream() {
-        assert_eq!(accept(&[Light; 3], 1).await, 2);
+        assert_eq!(accept(3, 3, 1).await, 2);
     }
 }

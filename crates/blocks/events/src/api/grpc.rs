@@ -47,8 +47,7 @@ pub(crate) static RPCS: &[Rpc] = &[
     rpc("BulkPublishEventAlpha1", "publish", |x, request| x.unary(request, publish_all)),
     rpc("SubscribeTopicEventsAlpha1", "subscribe", |x, request| {
         x.both_streaming(request, subscribe)
-    })
-    .relaying(),
+    }),
 ];
 
 async fn publish(x: Call, request: Request<pb::PublishEventRequest>) -> Answer<()> {

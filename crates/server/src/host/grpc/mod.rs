@@ -42,18 +42,6 @@ pub type Serve = fn(Call, Request<Arriving>) -> Serving;
 /// The path of a method, and its row.
 pub(crate) type Method = (&'static str, &'static Rpc);
 
-/// Which task runs a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Placement {
-    /// A task of its own.
-    #[default]
-    Own,
-    /// That of its connection if it arrives together with other light calls, or else one of its own.
-    Light,
-    /// Always that of its connection.
-    Connection,
-}
-
 /// A method of the API.
 #[derive(Debug)]
 pub struct Rpc {
@@ -64,7 +52,7 @@ pub struct Rpc {
     pub(crate) api: &'static str,
     /// The size limit of its message, as a multiple of the limit on request bodies.
     pub(crate) bodies: usize,
-    pub(crate) placement: Placement,
+    pub(crate) is_light: bool,
     pub(crate) serve: Serve,
 }
 
@@ -82,19 +70,13 @@ impl Rpc {
     /// Marks a frequent method whose handler only waits for other tasks: it may share a task with
     /// others.
     pub const fn light(self) -> Self {
-        Self { placement: Placement::Light, ..self }
-    }
-
-    /// Marks a streaming method that only sends what other tasks have prepared. Its handler and its response run in the task
-    /// of its connection.
-    pub const fn relaying(self) -> Self {
-        Self { placement: Placement::Connection, ..self }
+        Self { is_light: true, ..self }
     }
 }
 
 /// The method `name`, of the API that allow and deny lists call `api`.
 pub const fn rpc(name: &'static str, api: &'static str, serve: Serve) -> Rpc {
-    Rpc { name, service: API, api, bodies: 1, placement: Placement::Own, serve }
+    Rpc { name, service: API, api, bodies: 1, is_light: false, serve }
 }
 
 /// The service of most SDKs.
