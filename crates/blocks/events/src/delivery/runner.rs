@@ -54,7 +54,7 @@ pub(crate) struct Runner {
     ordered: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
     /// How many were added since they were last polled.
     unpolled: usize,
-    /// Those of them that have ended, and have yet to be reported.
+    /// Ordered deliveries that [`Runner::cancel`] found ended, and that have yet to be reported.
     ended: Vec<(u64, Outcome)>,
 }
 

@@ -116,7 +116,7 @@ impl StreamChannel {
         state.wake_sender();
     }
 
-    /// Ends it because no more verdicts will be read. If the app has done that, the events that it has count as interrupted.
+    /// Ends it because no more verdicts will be read. If the app has ended it, the events that it has count as interrupted.
     pub(super) fn hang_up(&self) {
         let mut state = self.state.lock();
         // Otherwise the runtime has ended the stream.
