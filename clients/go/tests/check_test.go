@@ -80,7 +80,8 @@ func servePayments(t *testing.T) {
 	t.Setenv("GOPROXY", "file://"+filepath.ToSlash(proxy))
 	t.Setenv("GOSUMDB", "off")
 	t.Setenv("GOMODCACHE", t.TempDir())
-	t.Setenv("GOFLAGS", "-modcacherw")
+	// With other compiler flags, the standard library would be compiled again.
+	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -modcacherw")
 }
 
 // moduleOfProject returns the go.mod of a new project, with this library.
