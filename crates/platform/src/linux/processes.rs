@@ -220,12 +220,16 @@ fn listeners() -> BTreeMap<u64, u16> {
 
 /// One line of `/proc/net/tcp`: `sl local_address rem_address st ... inode`; state 0A is LISTEN.
 fn listener(line: &str) -> Option<(u64, u16)> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    if *fields.get(3)? != "0A" {
+    // A busy machine has tens of thousands of other sockets, so their lines are read only up to the state.
+    let mut fields = line.split_ascii_whitespace();
+    let local_address = fields.nth(1)?;
+    let state = fields.nth(1)?;
+    if state != "0A" {
         return None;
     }
-    let (_, port) = fields.get(1)?.rsplit_once(':')?;
-    Some((fields.get(9)?.parse().ok()?, u16::from_str_radix(port, 16).ok()?))
+    let inode = fields.nth(5)?;
+    let (_, port) = local_address.rsplit_once(':')?;
+    Some((inode.parse().ok()?, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
