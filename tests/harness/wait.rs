@@ -5,6 +5,9 @@
 use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_millis(10);
+/// A long wait polls less often, since many probes start a process. It ends at most an eighth later.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+const WAITED_PER_PAUSE: u32 = 8;
 
 /// How long a thing that should happen soon may take on a busy machine.
 pub const SOON: Duration = Duration::from_secs(30);
@@ -80,12 +83,12 @@ pub fn within<T>(time: Duration, what: &str, probe: impl FnMut() -> Option<T>) -
 
 /// Polls until the result is `Some`, for at most `time`; `None` on timeout.
 pub fn poll<T>(time: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let limit = WaitLimit::of(time);
+    let waited = Stopwatch::start();
     loop {
         let answer = probe();
-        if answer.is_some() || limit.is_over() {
+        if answer.is_some() || waited.elapsed() >= time {
             return answer;
         }
-        limit.pause();
+        std::thread::sleep((waited.elapsed() / WAITED_PER_PAUSE).clamp(PAUSE, PAUSE_MAX));
     }
 }

@@ -255,6 +255,8 @@ impl Postgres {
             "-p",
             &port,
         ]);
+        // The handshake would cost more than most statements.
+        psql.env("PGSSLMODE", "disable");
         let output = psql.args(["-U", "postgres", "-d", database, "-c", text]).output()?;
         if !output.status.success() {
             bail!("{}", String::from_utf8_lossy(&output.stderr));
