@@ -17,8 +17,8 @@ use std::{
     thread,
 };
 
-/// How many test programs run at a time. Each has a thread for every core, but often ends with one long test.
-const SIDE_BY_SIDE: usize = 2;
+/// How many test programs run at a time. Each has a thread for every core, but often waits, or ends with one long test.
+const SIDE_BY_SIDE: usize = 3;
 
 pub(super) fn run(selection: &Selection, workspace: &Workspace) -> Result<Tally> {
     if selection.packages.is_empty() {

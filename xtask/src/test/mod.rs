@@ -115,17 +115,18 @@ fn check(selection: &Selection, workspace: &Workspace, tree: &Tree) -> Result<Ta
 
 /// The checks that take seconds. They come first, so that nobody waits for a build to hear of them.
 fn check_sources(selection: &Selection) -> Result<()> {
+    let format = || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"]));
+    let lint_python = || shell::run(&mut shell::command(&tools::ruff()?, &["check", "--no-cache"]));
     thread::scope(|scope| {
-        let format = || shell::run(&mut shell::cargo(&["fmt", "--all", "--check"]));
-        let formatted = scope.spawn(move || step("format", format));
+        let mut lanes = vec![
+            scope.spawn(move || step("format", format)),
+            scope.spawn(move || step("lints of Python", lint_python)),
+        ];
+        if selection.checks.contains(&Check::Dependencies) {
+            lanes.push(scope.spawn(|| step(&Check::Dependencies.title(), deny::run)));
+        }
         step("tidy", tidy::run)?;
-        join(formatted)
-    })?;
-    if selection.checks.contains(&Check::Dependencies) {
-        step(&Check::Dependencies.title(), deny::run)?;
-    }
-    step("lints of Python", || {
-        shell::run(&mut shell::command(&tools::ruff()?, &["check", "--no-cache"]))
+        lanes.into_iter().try_for_each(join)
     })
 }
 
