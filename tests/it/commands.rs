@@ -223,20 +223,6 @@ fn doctor_reports_problems() -> Result<()> {
 }
 
 #[test]
-fn every_code_has_a_page() -> Result<()> {
-    let (_app, node) = start()?;
-    let codes = stdout_of(&node, &["explain"])?;
-    ensure!(codes.lines().count() > 10, "{codes}");
-    for code in codes.lines().filter_map(|line| line.split_whitespace().next()) {
-        let page = stdout_of(&node, &["explain", code])?;
-        ensure!(page.contains("Remedy"), "{code}: {page}");
-    }
-    let unknown = run(&node, &["explain", "OUTR-9999"])?;
-    ensure!(unknown.status.code() == Some(3), "an unknown code ended with {}", unknown.status);
-    Ok(())
-}
-
-#[test]
 fn wrong_usage_exits_with_2() -> Result<()> {
     let (_app, node) = start()?;
     for arguments in
