@@ -18,7 +18,7 @@ use serde_json::json;
 /// The exit status of a start that is refused for its files.
 const REFUSED: i32 = 2;
 /// The usual test tries one in so many slips.
-const SAMPLE_STEP: usize = 31;
+const SAMPLE_STEP: usize = 61;
 
 /// What stays the same while a door is tried again and again.
 pub(super) struct Site {

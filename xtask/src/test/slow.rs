@@ -35,6 +35,17 @@ const SLOW: &[(&str, &[&str])] = &[
             "index::tests::damage::every_flipped_byte_is_an_error_or_no_difference",
         ],
     ),
+    (
+        "outrigger_events",
+        &[
+            // `tests::order`, and the simulation `work::events`.
+            "tests::random::at_least_once_and_never_after_the_last_acknowledgement",
+            // `an_outage_sets_no_encrypted_event_aside`, with one kind of error.
+            "tests::stalls::an_outage_keeps_the_order_and_makes_no_dead_letter",
+        ],
+    ),
+    // `a_crash_at_any_commit_of_a_family_changes_no_outcome`, and the simulation `work::workflows`.
+    ("outrigger_workflow", &["tests::crashes::a_crash_at_any_commit_changes_no_outcome"]),
     // `it::torture`.
     ("crash", &["killed_at_random_instants"]),
     // `random_scripts_survive_random_crashes`.
@@ -53,6 +64,7 @@ const SLOW: &[(&str, &[&str])] = &[
             // The same simulations without planted bugs.
             "data::shards::finds_planted_bugs",
             "data::sites::finds_planted_bugs",
+            "work::cache::finds_planted_bugs",
             "work::workflows::finds_activities_that_start_after_the_end",
             // `tests::stores` of workflows, and `finds_parcels_that_are_applied_twice`.
             "data::workflow_stores::finds_a_switch_without_a_freeze",
@@ -69,6 +81,11 @@ const SLOW_CONNECTORS: &[&str] = &[
     "backups::a_cluster_that_is_destroyed_under_load_is_restored_from_the_bucket_and_the_key",
     // `from_an_embedded_topic`, and `it::streams`.
     "delivery::from_a_topic_of_streams",
+    // `redis::values_are_stored_as_by_dapr`, `postgres::both_layouts_round_trip_values`, and `tests::encryption` in the crate
+    // `state`. They need Dapr's own components, which take a minute to compile.
+    "encryption::encrypted_values_are_shared_with_dapr",
+    "postgres::data_is_shared_with_dapr",
+    "redis::data_is_shared_with_dapr",
     // The other tests of `indexes`, and `index` in the crate `state`.
     "indexes::indexed_queries_have_the_results_of_a_scan",
     // `the_small_exercises`.
@@ -85,6 +102,8 @@ const SLOW_CONNECTORS: &[&str] = &[
     "rabbitmq::retries_outlast_the_consumer_timeout_and_keep_their_order_and_count",
     // `a_store_becomes_the_first_shard_and_is_split_pinned_and_removed`, and the simulation of shards.
     "sharded::two_postgres_shards_become_three_under_load_while_the_mover_is_killed",
+    // The same stacks over the other stores.
+    "state_stacks::over_postgres",
     // `workflow_stores`, and the simulation of workflow stores. The limit on a pause takes the release build.
     "workflow_store_moves::moves_under_load_pause_briefly_and_repeat_nothing",
     "workflow_store_moves::moves_under_load_outlast_kills_and_a_failover",
@@ -108,8 +127,13 @@ const SLOW_END_TO_END: &[&str] = &[
     // The tests of these connectors.
     "documents::connect::cassandra",
     "documents::connect::kafka",
+    "documents::connect::rabbitmq",
     // The samples of the pages on testing and on `simulate`.
     "documents::the_tutorial_works_as_typed",
+    // `a_root_is_retired_and_hosts_come_back`, and `pod_identity::renewal`.
+    "hosts::nothing_fails_while_certificates_and_roots_change",
+    // `directly_between_hosts`, and `a_relayed_call_outlasts_the_stop_of_its_node`.
+    "large_calls::relayed_between_hosts",
     // `go_on_three_nodes`, and all languages on one node.
     "once::javascript_on_three_nodes",
     "once::python_on_three_nodes",
@@ -120,6 +144,9 @@ const SLOW_END_TO_END: &[&str] = &[
     "protections::slips::no_slip_opens_a_door",
     // `a_nearly_full_disk_refuses_publishers_and_lets_consumers_go_on`.
     "storage::the_nearly_full_disks_of_a_cluster_do_the_same",
+    // `a_check_after_a_fixed_time_sees_the_retries`.
+    "testkit::simulate::a_retry_in_the_background_is_waited_for",
+    "testkit::simulate::an_app_on_grpc_is_killed_between_two_saves",
     // `twenty_kills_lose_nothing`, and the program `processes` of `engine-remote`.
     "torture::twenty_kills_among_three_processes_lose_nothing",
     // The demo under kills, `cluster::faults` and `rollouts`.

@@ -20,8 +20,10 @@ pub(crate) enum Tool {
     JavaScriptSdk,
     GoSdk,
     JavaSdk,
-    /// Dapr's own state components and the usual Go clients, with which connectors are compared.
+    /// The usual Go clients, with which connectors are compared.
     GoPeers,
+    /// Dapr's own state components. They take a minute to compile, so only slow tests use them.
+    DaprState,
     /// The tools of our own Python client, which the manual's samples use too.
     Clients,
     Avro,
@@ -42,7 +44,7 @@ pub(crate) enum Tool {
 
 impl Tool {
     /// Every tool, with the words by which the source of a test asks the harness for it.
-    const ALL: [(Self, &[&str]); 21] = [
+    const ALL: [(Self, &[&str]); 22] = [
         (Self::System, &["Clock", "Network", "network::", "mkfs"]),
         (Self::PythonSdk, &["tools::python"]),
         (Self::JavaScriptSdk, &["tools::node", "Bucket::"]),
@@ -56,7 +58,8 @@ impl Tool {
             ],
         ),
         (Self::JavaSdk, &["tools::java_workflows"]),
-        (Self::GoPeers, &["tools::dapr_state", "tools::usual_client"]),
+        (Self::GoPeers, &["tools::usual_client"]),
+        (Self::DaprState, &[]),
         (Self::Clients, &[".tools/clients"]),
         (Self::Avro, &["tools::avro"]),
         (Self::Buckets, &["Bucket::"]),
@@ -111,7 +114,7 @@ impl Tool {
         let has_java = shell::is_root() || super::has_java();
         match self {
             Self::System | Self::Chromium | Self::Pebble | Self::Postgres => Ok(()),
-            Self::GoSdk | Self::GoPeers | Self::Nats if !has_go => Ok(()),
+            Self::GoSdk | Self::GoPeers | Self::DaprState | Self::Nats if !has_go => Ok(()),
             Self::JavaSdk | Self::Avro | Self::Cassandra | Self::Kafka if !has_java => Ok(()),
             Self::PythonSdk => python(),
             Self::JavaScriptSdk => javascript("node", NODE_PINS),
@@ -125,10 +128,8 @@ impl Tool {
             Self::JavaSdk => {
                 maven::install("java-workflows", &[["io.dapr", "dapr-sdk-workflows", "1.19.0"]])
             }
-            Self::GoPeers => {
-                go_program("dapr-state", "tests/apps/go", "state", Build::Quick)?;
-                go_program("usual-client", "tests/apps/go", "usual", Build::Quick)
-            }
+            Self::GoPeers => go_program("usual-client", "tests/apps/go", "usual", Build::Quick),
+            Self::DaprState => go_program("dapr-state", "tests/apps/go", "state", Build::Quick),
             Self::Clients => clients(),
             Self::Avro => maven::install("avro", &[["org.apache.avro", "avro", "1.12.2"]]),
             Self::Buckets => {

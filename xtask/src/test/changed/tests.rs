@@ -44,7 +44,9 @@ fn a_crate_below_all_blocks_brings_all_end_to_end_tests() {
     let selection = chosen("crates/kernel/src/lib.rs");
     assert!(selection.has_suite("it") && selection.has_suite("connectors"));
     assert!(selection.checks.contains(&Check::Client(Language::Go)));
-    assert_eq!(selection.tools(&TREE), Tool::all());
+    let mut usual_tools = Tool::all();
+    usual_tools.remove(&Tool::DaprState);
+    assert_eq!(selection.tools(&TREE), usual_tools);
 }
 
 #[test]

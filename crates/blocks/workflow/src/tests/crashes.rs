@@ -5,13 +5,13 @@ use crate::WorkflowError;
 use outrigger_kernel::{Deadline, within};
 use std::time::Duration;
 
-const ALL: [(&str, &str); 7] = [
+/// The workflows beside `family`, and their outputs.
+const OTHERS: [(&str, &str); 6] = [
     ("empty", "1"),
     ("sequence", "4"),
     ("parallel", "6"),
     ("timer", "2"),
     ("event", "8"),
-    ("family", "5"),
     ("again", "4"),
 ];
 
@@ -47,13 +47,22 @@ async fn crash_after(name: &str, output: &str, commits: i64) -> bool {
     survived
 }
 
+async fn crash_at_each_commit(name: &str, output: &str) {
+    let mut commits = 1;
+    while !crash_after(name, output, commits).await {
+        commits += 1;
+        assert!(commits < 200, "{name} never ends");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_at_any_commit_of_a_family_changes_no_outcome() {
+    crash_at_each_commit("family", "5").await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crash_at_any_commit_changes_no_outcome() {
-    for (name, output) in ALL {
-        let mut commits = 1;
-        while !crash_after(name, output, commits).await {
-            commits += 1;
-            assert!(commits < 200, "{name} never ends");
-        }
+    for (name, output) in OTHERS {
+        crash_at_each_commit(name, output).await;
     }
 }
