@@ -117,6 +117,8 @@ fn try_slips(step: usize) -> Result<()> {
     let site = Site::new()?;
     let mut wrong = Vec::new();
     let mut tried = 0;
+    // The slips of all settings are numbered through, so that the sample reaches the last door too.
+    let mut numbered = 0;
     for door in doors::all() {
         let right = site.with_ports(&door.document);
         // Without these two, a door that nobody can ever pass would pass the test.
@@ -132,8 +134,9 @@ fn try_slips(step: usize) -> Result<()> {
             let mut slips = sample.slips(seed + tried);
             let mistakes = slips.len();
             slips.extend(sample.other_spellings());
-            for (index, slip) in slips.iter().enumerate().skip((seed + tried) % step).step_by(step)
-            {
+            let first = (step - (seed + numbered) % step) % step;
+            numbered += slips.len();
+            for (index, slip) in slips.iter().enumerate().skip(first).step_by(step) {
                 let name = format!("{}: {}\n{}", sample.name(), slip.what, slip.file);
                 let (outcome, _) = site.try_door(&door, &slip.file).context(name.clone())?;
                 let is_rightly_refused = outcome == Outcome::Refused && index < mistakes;
