@@ -87,7 +87,7 @@ fn two_postgres_shards_become_three_under_load_while_the_mover_is_killed() -> Re
     other.signal(nix::sys::signal::Signal::SIGSTOP)?;
     assert_eq!(mover.post(SHARDS, &json!({"action": "add", "shard": "pg-2"}))?.status, 200);
     // An optimised build is done before it first reports its progress.
-    eventually("the first moved key", || {
+    wait::promptly("the first moved key", || {
         let query = "select key from state where key like 'shop||order-%' limit 1";
         server.sql(&databases[2].0, query).ok().filter(|row| row.contains("order-"))
     });

@@ -5,8 +5,9 @@
 use std::time::{Duration, Instant};
 
 const PAUSE: Duration = Duration::from_millis(10);
-/// A long wait polls less often, since many probes start a process. It ends at most an eighth later.
+/// A long wait polls less often, since many probes start a process.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Up to that limit, a pause is the time waited so far, divided by this.
 const WAITED_PER_PAUSE: u32 = 8;
 
 /// How long a thing that should happen soon may take on a busy machine.
@@ -82,13 +83,32 @@ pub fn within<T>(time: Duration, what: &str, probe: impl FnMut() -> Option<T>) -
 }
 
 /// Polls until the result is `Some`, for at most `time`; `None` on timeout.
-pub fn poll<T>(time: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<T> {
-    let waited = Stopwatch::start();
+pub fn poll<T>(time: Duration, probe: impl FnMut() -> Option<T>) -> Option<T> {
+    poll_with_backoff(time, PAUSE_MAX, probe)
+}
+
+/// As [`eventually`], but it keeps polling quickly, for a state that does not last.
+///
+/// # Panics
+/// When the time limit passes; the message names what was waited for.
+pub fn promptly<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
+    let answer = poll_with_backoff(SOON, PAUSE, probe);
+    answer.unwrap_or_else(|| panic!("waited {SOON:?} in vain for {what}"))
+}
+
+fn poll_with_backoff<T>(
+    time: Duration,
+    pause_max: Duration,
+    mut probe: impl FnMut() -> Option<T>,
+) -> Option<T> {
+    let stopwatch = Stopwatch::start();
     loop {
         let answer = probe();
-        if answer.is_some() || waited.elapsed() >= time {
+        let waited = stopwatch.elapsed();
+        if answer.is_some() || waited >= time {
             return answer;
         }
-        std::thread::sleep((waited.elapsed() / WAITED_PER_PAUSE).clamp(PAUSE, PAUSE_MAX));
+        let pause = (waited / WAITED_PER_PAUSE).clamp(PAUSE, pause_max);
+        std::thread::sleep(pause.min(time - waited));
     }
 }
