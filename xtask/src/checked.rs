@@ -16,8 +16,8 @@ use std::{
 const PROFILE: &str = "checked";
 /// What compiles the workspace's crates in that profile.
 const WRAPPER: &str = ".cargo/lint-and-compile";
-/// What compiles the C libraries. Build scripts run in other folders, so the path is absolute.
-const C_COMPILER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../.cargo/compile-c");
+/// What compiles the C libraries, unless the variable `CC` names a compiler.
+const C_COMPILER: &str = ".cargo/compile-c";
 /// Shows that the machine has OpenSSL for other programs to link with.
 const OPENSSL_HEADER: &str = "/usr/include/openssl/ssl.h";
 /// The tested packages. The excluded one has dependencies that nothing else needs.
@@ -163,7 +163,12 @@ fn programs_in(messages: &[Value]) -> Vec<TestProgram> {
 /// Cargo with `arguments`, for the build that all tests share.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
     let mut command = linted(PROFILE, arguments);
-    command.env("CC", C_COMPILER);
+    // Build scripts run in other folders, so the path is absolute.
+    if std::env::var_os("CC").is_none()
+        && let Ok(root) = shell::root()
+    {
+        command.env("CC", root.join(C_COMPILER));
+    }
     // Unoptimised, this second source of randomness would delay every start of the binary.
     command.env("AWS_LC_SYS_NO_JITTER_ENTROPY", "1");
 
