@@ -82,7 +82,7 @@ const SLOW_CONNECTORS: &[&str] = &[
     // `from_an_embedded_topic`, and `it::streams`.
     "delivery::from_a_topic_of_streams",
     // `redis::values_are_stored_as_by_dapr`, `postgres::both_layouts_round_trip_values`, and `tests::encryption` in the crate
-    // `state`. They need Dapr's own components, which take a minute to compile.
+    // `state`. These three need Dapr's own components, which take a minute to compile.
     "encryption::encrypted_values_are_shared_with_dapr",
     "postgres::data_is_shared_with_dapr",
     "redis::data_is_shared_with_dapr",
@@ -130,10 +130,6 @@ const SLOW_END_TO_END: &[&str] = &[
     "documents::connect::rabbitmq",
     // The samples of the pages on testing and on `simulate`.
     "documents::the_tutorial_works_as_typed",
-    // `a_root_is_retired_and_hosts_come_back`, and `pod_identity::renewal`.
-    "hosts::nothing_fails_while_certificates_and_roots_change",
-    // `directly_between_hosts`, and `a_relayed_call_outlasts_the_stop_of_its_node`.
-    "large_calls::relayed_between_hosts",
     // `go_on_three_nodes`, and all languages on one node.
     "once::javascript_on_three_nodes",
     "once::python_on_three_nodes",
@@ -146,7 +142,6 @@ const SLOW_END_TO_END: &[&str] = &[
     "storage::the_nearly_full_disks_of_a_cluster_do_the_same",
     // `a_check_after_a_fixed_time_sees_the_retries`.
     "testkit::simulate::a_retry_in_the_background_is_waited_for",
-    "testkit::simulate::an_app_on_grpc_is_killed_between_two_saves",
     // `twenty_kills_lose_nothing`, and the program `processes` of `engine-remote`.
     "torture::twenty_kills_among_three_processes_lose_nothing",
     // The demo under kills, `cluster::faults` and `rollouts`.

@@ -12,6 +12,7 @@ const VAGUE_NAMES: [&str; 6] = ["util", "utils", "common", "helpers", "misc", "t
 
 /// Paths that may name the foreign API: the wire-level crates, documentation, tests and examples.
 const FOREIGN_WORD_HOMES: &[&str] = &[
+    "xtask/src/test/slow.rs",
     "crates/server/",
     "crates/policies/",
     "crates/settings/",

@@ -23,7 +23,7 @@ pub(crate) enum Tool {
     /// The usual Go clients, with which connectors are compared.
     GoPeers,
     /// Dapr's own state components. They take a minute to compile, so only slow tests use them.
-    DaprState,
+    PeerStores,
     /// The tools of our own Python client, which the manual's samples use too.
     Clients,
     Avro,
@@ -59,7 +59,8 @@ impl Tool {
         ),
         (Self::JavaSdk, &["tools::java_workflows"]),
         (Self::GoPeers, &["tools::usual_client"]),
-        (Self::DaprState, &[]),
+        // Only `--long` needs it, which installs all tools.
+        (Self::PeerStores, &[]),
         (Self::Clients, &[".tools/clients"]),
         (Self::Avro, &["tools::avro"]),
         (Self::Buckets, &["Bucket::"]),
@@ -114,7 +115,7 @@ impl Tool {
         let has_java = shell::is_root() || super::has_java();
         match self {
             Self::System | Self::Chromium | Self::Pebble | Self::Postgres => Ok(()),
-            Self::GoSdk | Self::GoPeers | Self::DaprState | Self::Nats if !has_go => Ok(()),
+            Self::GoSdk | Self::GoPeers | Self::PeerStores | Self::Nats if !has_go => Ok(()),
             Self::JavaSdk | Self::Avro | Self::Cassandra | Self::Kafka if !has_java => Ok(()),
             Self::PythonSdk => python(),
             Self::JavaScriptSdk => javascript("node", NODE_PINS),
@@ -129,7 +130,7 @@ impl Tool {
                 maven::install("java-workflows", &[["io.dapr", "dapr-sdk-workflows", "1.19.0"]])
             }
             Self::GoPeers => go_program("usual-client", "tests/apps/go", "usual", Build::Quick),
-            Self::DaprState => go_program("dapr-state", "tests/apps/go", "state", Build::Quick),
+            Self::PeerStores => go_program("dapr-state", "tests/apps/go", "state", Build::Quick),
             Self::Clients => clients(),
             Self::Avro => maven::install("avro", &[["org.apache.avro", "avro", "1.12.2"]]),
             Self::Buckets => {

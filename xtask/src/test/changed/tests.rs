@@ -45,7 +45,7 @@ fn a_crate_below_all_blocks_brings_all_end_to_end_tests() {
     assert!(selection.has_suite("it") && selection.has_suite("connectors"));
     assert!(selection.checks.contains(&Check::Client(Language::Go)));
     let mut usual_tools = Tool::all();
-    usual_tools.remove(&Tool::DaprState);
+    usual_tools.remove(&Tool::PeerStores);
     assert_eq!(selection.tools(&TREE), usual_tools);
 }
 
