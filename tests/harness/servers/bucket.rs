@@ -1,6 +1,6 @@
 //! Object storage for tests: moto for S3, and Azurite for Azure Blob Storage.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, Start, http, ports, tools, wait};
 use anyhow::{Result, ensure};
 use std::process::Command;
@@ -91,7 +91,7 @@ impl Bucket {
     ) -> Result<Self> {
         let folder = Folder::new("bucket")?;
         let process = Process::spawn(command, folder.path())?;
-        wait::within(wait::SOON * 4, "the object storage", || {
+        wait::within(START_TIMEOUT, "the object storage", || {
             http::send(port, "GET", "/", &[], b"").ok()
         });
         Ok(Self { url, variables, port, _process: process, _folder: folder })

@@ -1,12 +1,10 @@
 //! Cassandra for tests, from the jars that `cargo xtask tools` fetches. The nodes of a cluster have one port, and an address each.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result};
-use std::{fs, net::TcpStream, process::Command, time::Duration};
+use std::{fs, net::TcpStream, process::Command};
 
-/// Generous, since a busy machine starts slowly.
-const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// The packages of Java that it reaches into.
 const OPENED: &str = "java.base/java.io java.base/java.lang java.base/java.lang.reflect java.base/java.nio java.base/java.util \
     java.base/java.util.concurrent java.base/java.util.concurrent.atomic java.base/sun.nio.ch java.base/jdk.internal.misc \

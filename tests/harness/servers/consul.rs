@@ -1,6 +1,6 @@
 //! A Consul agent for tests, which is its own server and has its data in memory. Its ACLs deny a request without a token.
 
-use super::{Process, make_certificate};
+use super::{Process, START_TIMEOUT, make_certificate};
 use crate::{Folder, http, ports, tools, wait};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -60,7 +60,7 @@ impl Consul {
         let mut command = Command::new(tools::consul()?);
         command.args(["agent", "-dev", "-config-file"]).arg(self.folder.join("settings.json"));
         self.process = Some(Process::spawn(&command, self.folder.path())?);
-        wait::eventually("Consul lists itself", || self.instances("consul").ok()?.pop());
+        wait::within(START_TIMEOUT, "Consul lists itself", || self.instances("consul").ok()?.pop());
         Ok(())
     }
 

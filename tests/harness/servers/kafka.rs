@@ -5,7 +5,7 @@
 
 mod admin;
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use nix::{
@@ -16,7 +16,6 @@ use std::{
     fs,
     process::{Command, Stdio},
     sync::OnceLock,
-    time::Duration,
 };
 
 /// The user and its password.
@@ -26,8 +25,6 @@ pub const USER: (&str, &str) = ("shop", "open sesame");
 pub const GUEST: &str = "guest";
 
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
-/// Generous, since a busy machine starts slowly.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STARTED: &str = "Kafka Server started";
 const LISTENERS: [(&str, &str); 5] = [
     ("OPEN", "PLAINTEXT"),

@@ -1,6 +1,6 @@
 //! The API server of Kubernetes for tests, with its etcd and without any node.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ impl Kubernetes {
         }
         let server = Process::spawn(&server, folder.path())?;
         let cluster = Self { port, folder, _server: server, _etcd: etcd, _data: data };
-        wait::eventually("Kubernetes is ready", || {
+        wait::within(START_TIMEOUT, "Kubernetes is ready", || {
             let response = cluster.request("GET", "/readyz", &Value::Null).ok()?;
             (response == "ok").then_some(())
         });

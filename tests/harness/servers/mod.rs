@@ -32,7 +32,11 @@ use std::{
     io::Write,
     path::Path,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
+
+/// How long a large server may take to start. Beside other tests on a busy machine, Kafka needs over a minute.
+const START_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Kills the program with SIGKILL, and removes its folder unless it reads `keep`.
 const WATCH: &str = r#"folder=$1; shift; "$@" & server=$!; read -r word

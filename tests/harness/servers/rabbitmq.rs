@@ -1,6 +1,6 @@
 //! A RabbitMQ node for tests, with its management API. All its ports are on the loopback address.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, http, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -9,7 +9,6 @@ use std::{
     net::TcpStream,
     process::Command,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 
 const HOME: &str = ".tools/rabbitmq";
@@ -21,7 +20,6 @@ const SERVER_FLAGS: &str = "-rabbit channel_tick_interval 500";
 const PLUGINS: &str = "[rabbitmq_management, rabbitmq_auth_mechanism_ssl].";
 /// `guest:guest`
 const LOGIN: &str = "Basic Z3Vlc3Q6Z3Vlc3Q=";
-const STARTS_WITHIN: Duration = Duration::from_secs(180);
 
 /// A node. On drop it stops, and its data is removed.
 #[derive(Debug)]
@@ -141,7 +139,7 @@ impl RabbitMq {
     pub fn restart(&mut self) -> Result<()> {
         self.process = Some(Process::spawn(&self.command("rabbitmq-server")?, self.folder.path())?);
         // It listens a moment before it has started, and until then takes its queues to be down.
-        let started = wait::poll(STARTS_WITHIN, || {
+        let started = wait::poll(START_TIMEOUT, || {
             self.log().find("Server startup complete")?;
             TcpStream::connect(("127.0.0.1", self.port)).ok()
         });

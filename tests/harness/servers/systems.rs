@@ -1,6 +1,6 @@
 //! The servers and emulators that are reached through `outrigger-components`.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, components, http, ports, tools, wait};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -210,8 +210,7 @@ impl System {
     ) -> Result<Self> {
         let process = Process::spawn(command, folder.path())?;
         let server = Self { port, entries, _process: process, folder };
-        let connection =
-            wait::poll(wait::SOON * 4, || TcpStream::connect(("127.0.0.1", port)).ok());
+        let connection = wait::poll(START_TIMEOUT, || TcpStream::connect(("127.0.0.1", port)).ok());
         connection.with_context(|| format!("{command:?} does not listen: {}", server.log()))?;
         Ok(server)
     }

@@ -1,6 +1,6 @@
 //! A HashiCorp Vault for tests, with its data in memory.
 
-use super::Process;
+use super::{Process, START_TIMEOUT};
 use crate::{Folder, http, ports, tools, wait};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ impl Vault {
         command.arg(format!("-dev-root-token-id={}", Self::TOKEN));
         command.arg(format!("-dev-listen-address=127.0.0.1:{port}"));
         let server = Self { port, _process: Process::spawn(&command, folder.path())?, folder };
-        wait::eventually("Vault answers", || {
+        wait::within(START_TIMEOUT, "Vault answers", || {
             let response = server.request("GET", "secret/config", &Value::Null).ok()?;
             (response.status == 200).then_some(())
         });
