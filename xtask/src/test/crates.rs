@@ -13,14 +13,22 @@ use crate::{
 };
 use anyhow::Result;
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicUsize, Ordering},
+    },
     thread,
 };
 
 /// How many test programs run at a time. Each has a thread for every core, but often waits, or ends with one long test.
 const SIDE_BY_SIDE: usize = 3;
 
-pub(super) fn run(selection: &Selection, workspace: &Workspace) -> Result<Tally> {
+/// Until `others_ended` is set, only one program runs at a time. More would starve the tests with real processes.
+pub(super) fn run(
+    selection: &Selection,
+    workspace: &Workspace,
+    others_ended: &OnceLock<()>,
+) -> Result<Tally> {
     if selection.packages.is_empty() {
         return Ok(Tally::default());
     }
@@ -34,11 +42,11 @@ pub(super) fn run(selection: &Selection, workspace: &Workspace) -> Result<Tally>
         let mut programs = at_low_priority(compile)?;
         programs.retain(|program| !program.is_end_to_end() && !program.needs_pods());
         programs.retain(|program| folders.contains(&program.package));
-        run_programs(&programs)
+        run_programs(&programs, others_ended)
     }))
 }
 
-fn run_programs(programs: &[TestProgram]) -> Result<Tally> {
+fn run_programs(programs: &[TestProgram], others_ended: &OnceLock<()>) -> Result<Tally> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut tally = Tally::default();
@@ -51,7 +59,12 @@ fn run_programs(programs: &[TestProgram]) -> Result<Tally> {
     };
 
     thread::scope(|scope| {
-        let workers = [(); SIDE_BY_SIDE].map(|()| scope.spawn(work));
+        let work_later = move || {
+            others_ended.wait();
+            work()
+        };
+        let mut workers = vec![scope.spawn(work)];
+        workers.extend((1..SIDE_BY_SIDE).map(|_| scope.spawn(work_later)));
         let mut tally = at_low_priority(|| tally::run_as("doc tests", &mut checked::doc_tests()))?;
         for worker in workers {
             tally.add(join(worker)?);

@@ -50,7 +50,7 @@ use crate::{
 use anyhow::{Result, bail};
 use lanes::{counted, join};
 use selection::{Check, Selection};
-use std::{path::Path, thread};
+use std::{path::Path, sync::OnceLock, thread};
 
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let workspace = Workspace::load()?;
@@ -160,6 +160,7 @@ fn run_tests(
     workspace: &Workspace,
     programs: &[TestProgram],
 ) -> Result<Tally> {
+    let others_ended = OnceLock::new();
     thread::scope(|scope| {
         let mut lanes = Vec::new();
         if selection.needs_binary() {
@@ -168,9 +169,13 @@ fn run_tests(
             lanes.push(scope.spawn(move || end_to_end::run(selection, programs, &binary)));
             lanes.push(scope.spawn(move || Ok(use_binary(selection, &the_same))));
         }
-        let mut tally = crates::run(selection, workspace)?;
-        for lane in lanes {
-            tally.add(join(lane)?);
+        let of_crates = scope.spawn(|| crates::run(selection, workspace, &others_ended));
+        let outcomes = Vec::from_iter(lanes.into_iter().map(join));
+        others_ended.get_or_init(|| ());
+
+        let mut tally = join(of_crates)?;
+        for outcome in outcomes {
+            tally.add(outcome?);
         }
         Ok(tally)
     })
