@@ -95,7 +95,10 @@ fn a_namespace_with_data_is_refused_until_the_data_has_moved() -> Result<()> {
         }
         let path = format!("/scale/{namespace}/shop");
         let scale = |node: &Node| http::send(node.ports.metrics, "GET", &path, &[], b"");
-        ensure!(scale(&pod)?.status == 200 && scale(&store.nodes[0])?.status == 200);
+        for node in [&pod, &store.nodes[0]] {
+            // It is 503 if the store is slow to answer.
+            eventually("the backlog", || scale(node).ok().filter(|answer| answer.status == 200));
+        }
         pod.stop()?;
         store.command(&format!("app delete {name}/shop --yes"))?;
     }

@@ -35,6 +35,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How many changes are checked at once.
 const CONCURRENCY: usize = 12;
+/// Fewer where a pod spends most of its time limit on a database that is down. All checks share one thread, which is slow on a
+/// busy machine.
+const CONCURRENCY_WITH_OUTAGES: usize = CONCURRENCY / 2;
 const STRICT: (&str, &str) = ("OUTRIGGER__RESOURCES__STRICT", "true");
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -78,10 +81,11 @@ impl Scenario {
 
     /// Runs `checks`, each of which returns the plans that it has compared.
     async fn run(self, checks: impl Iterator<Item = impl Future<Output = Vec<Plan>>>) {
+        let at_once = if self == Self::Servers { CONCURRENCY_WITH_OUTAGES } else { CONCURRENCY };
         let mut checks = checks.map(Box::pin).peekable();
         let mut outcomes = Vec::new();
         while checks.peek().is_some() {
-            outcomes.extend(join_all(checks.by_ref().take(CONCURRENCY)).await);
+            outcomes.extend(join_all(checks.by_ref().take(at_once)).await);
         }
 
         let applies = |plans: &Vec<Plan>| plans.iter().all(|plan| obstacles(plan).is_empty());
