@@ -170,6 +170,7 @@ fn run_tests(
             lanes.push(scope.spawn(move || Ok(use_binary(selection, &the_same))));
         }
         let of_crates = scope.spawn(|| crates::run(selection, workspace, &others_ended));
+        // An error is returned only afterwards, or the tests of the crates would wait forever.
         let outcomes = Vec::from_iter(lanes.into_iter().map(join));
         others_ended.get_or_init(|| ());
 
