@@ -38,7 +38,9 @@ fn optimised() -> Result<PathBuf> {
     let profdata = tools::llvm_profdata()?;
     tools::debian(if shell::exists("nginx") { &[] } else { &["nginx"] })?;
     tools::traefik()?;
-    step("benchmarks", || shell::run(&mut bench::build()))?;
+    // The benchmarks only make the load here, so the plain release binary is not needed.
+    let benchmarks = ["build", "--release", "--locked", "--package", "outrigger-benches"];
+    step("benchmarks", || shell::run(&mut shell::cargo(&benchmarks)))?;
 
     let counts = shell::target()?.join("profile-counts");
     let counting = step("instrumented build", || build("profile-generate", &counts))?;
