@@ -129,7 +129,7 @@ impl StreamApp {
         }
 
         // Before it is sent, so that even an immediate answer finds its caller.
-        let (sender, mut answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         self.awaiting.lock().insert(id.clone(), sender);
         let _guard = RequestGuard { app: self, id };
 
@@ -137,13 +137,21 @@ impl StreamApp {
         let Some(Ok(())) = self.ended.run_until_cancelled(self.outgoing.send(message)).await else {
             return Err(Cause::Moved.because("the app's stream has ended"));
         };
-        let answered = self.ended.run_until_cancelled(&mut answer).await;
-        // The answer may have come just before the end.
-        let Some(answer) = answered.map_or_else(|| answer.try_recv().ok(), Result::ok) else {
+        let Some(answer) = answer_before(&self.ended, answer).await else {
             return Err(Cause::Unanswered.because("the app's stream has ended before its answer"));
         };
         reply_of(host, request, answer)
     }
+}
+
+/// Waits for an answer until the stream has `ended`.
+async fn answer_before<T>(
+    ended: &CancellationToken,
+    mut answer: oneshot::Receiver<T>,
+) -> Option<T> {
+    let answered = ended.run_until_cancelled(&mut answer).await;
+    // The answer may have come just before the end.
+    answered.map_or_else(|| answer.try_recv().ok(), Result::ok)
 }
 
 fn reply_of(host: &Host, request: Request<'_>, answer: FromApp) -> Result<Reply, ActorError> {
@@ -258,5 +266,23 @@ impl App for StreamApp {
             metrics::asked(&host.metrics, actor_type, request, &result);
             result
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::answer_before;
+    use tokio::sync::oneshot;
+    use tokio_util::sync::CancellationToken;
+
+    #[tokio::test]
+    async fn an_answer_counts_although_the_stream_has_ended_since() {
+        let ended = CancellationToken::new();
+        let (app, answered) = oneshot::channel();
+        let (_silent_app, unanswered) = oneshot::channel::<&str>();
+        app.send("done").unwrap();
+        ended.cancel();
+        assert_eq!(answer_before(&ended, answered).await, Some("done"));
+        assert_eq!(answer_before(&ended, unanswered).await, None);
     }
 }

@@ -8,7 +8,7 @@ use outrigger_resilience::{Backoff, Retry};
 use outrigger_sim::SimWorld;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The deliveries of a test: consumer and text.
 #[derive(Clone)]
@@ -247,6 +247,38 @@ async fn a_member_leaves_in_order_pauses_and_fails_like_any_other() {
     log.until(|_| log.count("a") == 3).await;
     let stats = a.stats().await.unwrap();
     assert_eq!(stats.iter().find(|topic| topic.topic == "dead").unwrap().published, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_cancels_its_deliveries_keeps_the_verdicts_that_have_come() {
+    let machine = Machine::new();
+    let a = machine.start("a");
+    let b = machine.start("b");
+    let log = Log::new(&machine);
+    let one = a.subscribe(options(), acks("a", &log)).await.unwrap();
+    one.pause();
+    let permits = Arc::new(Semaphore::new(0));
+    let gate = Arc::clone(&permits);
+    let gated = reader("b", &log, move |_| {
+        let gate = Arc::clone(&gate);
+        Box::pin(async move {
+            gate.acquire().await.unwrap().forget();
+            Verdict::Ack
+        })
+    });
+    let two = b.subscribe(options(), gated).await.unwrap();
+    machine.publish(&a, 0..4).await;
+    log.until(|_| log.count("b") == 4).await;
+
+    // Nothing yields between these, so the member finds the verdicts and the commands together.
+    permits.add_permits(3);
+    let left = two.leave();
+    two.take_back();
+    left.await.unwrap();
+
+    one.resume();
+    machine.world.sleep(Duration::from_secs(60)).await;
+    assert_eq!(log.count("a"), 1, "only the one without a verdict");
 }
 
 #[tokio::test(start_paused = true)]
