@@ -2,7 +2,7 @@
 
 use crate::CONNECT_WITHIN;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, response::Parts};
+use http::{HeaderMap, HeaderName, Request, StatusCode, Uri, response::Parts};
 use outrigger_calls::{
     Base, Body, CallError, ClientTls, OutboundClient, OutboundSettings, Redirects, Timeouts, body,
     header_value,
@@ -117,7 +117,7 @@ impl JsonService {
         let request = || {
             let mut request = Request::new(body::full(Bytes::from(content.to_string())));
             *request.method_mut() = http::Method::POST;
-            let json = HeaderValue::from_static("application/json");
+            let json = http::HeaderValue::from_static("application/json");
             request.headers_mut().insert(http::header::CONTENT_TYPE, json);
             request
         };
