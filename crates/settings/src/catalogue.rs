@@ -305,7 +305,7 @@ pub static CATALOGUE: &[Setting] = &[
         "Origins of web pages that may read responses, separated by commas; `*` for all, none when unset.",
     ),
     number("limits.threads", "threads").between("1", "1024").help(
-        "Threads that serve requests. When unset, a gateway or a node of a cluster has one for each core that it may use, and any other runtime two to four.",
+        "Threads that serve requests. When unset, a gateway or a node of a cluster has one for each core that it may use, but at least two. Any other runtime has two to four.",
     ),
     bytes("limits.body-size", "max-body-size").default("4Mi").help("Largest request body; -1 or 0 for no limit."),
     bytes("limits.body-memory", "max-body-memory")
