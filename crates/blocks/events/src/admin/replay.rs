@@ -79,7 +79,9 @@ pub enum GroupError {
         group: String,
     },
     /// A malformed message id.
-    #[error("{0:?} is not an event id: expected 20 hexadecimal digits")]
+    #[error(
+        "{0:?} is not an event id: expected 20 hexadecimal digits, as `outrigger doctor` and `outrigger topic tail` show them, and not the id of the CloudEvent"
+    )]
     NoId(String),
     /// The store failed.
     #[error(transparent)]

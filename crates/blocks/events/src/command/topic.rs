@@ -140,7 +140,7 @@ impl AdminCommand {
                 output::detail(output.format(), "topic", &Json::of(&details));
                 if details.groups.iter().any(|group| group.consumers == 0) {
                     output::note(
-                        "consumers and inFlight are known only to the runtime that dispatches to a group, and 0 elsewhere: that is one of the instances of its app (--app-id); the lag is the same everywhere",
+                        "consumers and inFlight are known only to the runtime that dispatches to a group, and 0 elsewhere: that is one of the instances of its app, so try the others with --dapr-http-port; the lag is the same everywhere",
                     );
                 }
             }
